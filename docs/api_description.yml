@@ -1648,7 +1648,7 @@ paths:
                     type: array
                     items:
                       type: object
-                      required: [time, time_ms, node, kind, level, group, text]
+                      required: [time, time_ms, node, kind, level, group, groups, text]
                       properties:
                         time: {type: string, format: date-time}
                         time_ms: {type: integer, format: int64}
@@ -1656,6 +1656,7 @@ paths:
                         kind: {type: string, description: docs/admin-api.md lists the kinds}
                         level: {type: string, enum: [info, warning, error]}
                         group: {type: integer, nullable: true}
+                        groups: {type: array, items: {type: integer}, description: All Raft groups that the event concerns in ascending order}
                         text: {type: string}
                   unreachable: {type: array, items: {type: string}, description: The members whose events may be missing}
         '400': {$ref: '#/components/responses/Error'}

@@ -34,6 +34,16 @@ void cluster_event_ring_add(struct cluster_event_ring *ring, uint32_t kind,
     ring->added_count++;
 }
 
+uint32_t cluster_event_ring_find(const struct cluster_event_ring *ring, uint64_t key)
+{
+    for (uint32_t position = ring->count; position > 0; position--) {
+        struct reader reader = reader_make(buf_bytes(ring->all[position - 1]));
+        struct cluster_event event;
+        if (cluster_event_decode(&reader, &event) == TL_OK && event.key == key) return position;
+    }
+    return 0;
+}
+
 struct buf *cluster_event_ring_encode(const struct cluster_event_ring *ring)
 {
     size_t bytes = 0;
@@ -115,6 +125,7 @@ uint32_t cluster_events_merge(const struct bytes *replies, uint32_t replies_coun
     for (uint32_t i = 0; i < count; i++) {
         if (kept_count > 0 && is_repetition(&out_merged[kept_count - 1], &out_merged[i])) {
             member_set_add(&out_merged[kept_count - 1].observers, out_merged[i].source);
+            out_merged[kept_count - 1].event.groups |= out_merged[i].event.groups;
         } else {
             out_merged[kept_count++] = out_merged[i];
         }

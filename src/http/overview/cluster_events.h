@@ -26,6 +26,8 @@ struct cluster_event_ring {
  * CLUSTER_EVENT_KINDS_MAX. */
 void cluster_event_ring_add(struct cluster_event_ring *ring, uint32_t kind,
                             const struct cluster_event *event);
+/* Returns the position of the newest event with this key, counted from 1, or 0 if there is none. */
+uint32_t cluster_event_ring_find(const struct cluster_event_ring *ring, uint64_t key);
 /* Returns all events as the payload of a reply. */
 struct buf *cluster_event_ring_encode(const struct cluster_event_ring *ring);
 void cluster_event_ring_deinit(struct cluster_event_ring *ring);
@@ -40,7 +42,7 @@ struct merged_event {
     struct member_set observers; /* the indexes of the replies that report the occurrence */
 };
 /* Merges up to CLUSTER_MEMBERS_MAX valid replies in time order, and keeps the first event of each
- * occurrence. out_merged must have space for CLUSTER_EVENTS_MAX events per reply. Returns the
+ * occurrence, with the groups of all its events. out_merged must have space for CLUSTER_EVENTS_MAX events per reply. Returns the
  * number of merged events. */
 uint32_t cluster_events_merge(const struct bytes *replies, uint32_t replies_count,
                               struct merged_event *out_merged);

@@ -7,6 +7,8 @@
  * The events of a node are unavailable while it is down. Therefore every node records what it sees
  * of the others, and gives these events a key by which cluster_events_merge() recognizes
  * duplicates. The same change in several groups is collected in a batch, which becomes one event.
+ *
+ * A process records only changes that it has seen, and not the state that it finds at its start.
  */
 
 #include "overview.h"
@@ -84,6 +86,7 @@ struct batch {
     uint64_t groups; /* bit n is set for group n; 0 if the batch is unused */
     enum kind kind;
     raft_id subject;
+    bool is_own;                     /* true if the subject is this node */
     char address[ADDRESS_BYTES_MAX]; /* the address of the member `subject` */
     raft_group group;                /* the last data group that was added, or 0 */
     raft_term term;                  /* the Raft term of `group` */
@@ -122,6 +125,8 @@ struct observer {
      * placement changes, which must not be recorded. */
     bool was_ready;
     struct node_status node; /* the node's status at the previous check */
+    /* The members of `node` that this process has seen live, and that have not been down since. */
+    struct member_set live;
     struct seen_replica replicas[NODE_GROUPS_MAX];
     uint64_t wanted[TABLETS_COUNT]; /* a checksum of each tablet's intended replicas */
     bool is_moving;
@@ -139,17 +144,22 @@ static struct cluster_event make_event(enum kind kind)
                                   .kind = bytes_of(kinds[kind].name)};
 }
 
-/* Returns an event that other nodes record too. Its key is derived from the kind, subject and
- * detail, so that duplicates can be merged. */
-static struct cluster_event make_shared(enum kind kind, raft_id subject, uint64_t detail,
-                                        uint32_t window_ms)
+static uint64_t key_of(enum kind kind, raft_id subject, uint64_t detail)
 {
     uint8_t bytes[24];
     put_u64(bytes, hash_checksum(bytes_of(kinds[kind].name)));
     put_u64(bytes + 8, subject);
     put_u64(bytes + 16, detail);
+    return hash_checksum(bytes_make(bytes, sizeof bytes));
+}
+
+/* Returns an event that other nodes record too. Its key is derived from the kind, subject and
+ * detail, so that duplicates can be merged. */
+static struct cluster_event make_shared(enum kind kind, raft_id subject, uint64_t detail,
+                                        uint32_t window_ms)
+{
     struct cluster_event event = make_event(kind);
-    event.key = hash_checksum(bytes_make(bytes, sizeof bytes));
+    event.key = key_of(kind, subject, detail);
     event.window_ms = window_ms;
     return event;
 }
@@ -178,6 +188,14 @@ void observer_record_fault(struct http_server *server, enum cluster_event_level 
     struct cluster_event event = make_event(KIND_FAULT);
     event.level = level;
     record(server->observer, KIND_FAULT, event, "Fault injection %s.", text);
+}
+
+/* Returns whether this node has recorded an event with the key `begin`, and none with the key `end`
+ * since then. The events of earlier processes count too. */
+static bool is_unfinished(const struct observer *observer, uint64_t begin, uint64_t end)
+{
+    return cluster_event_ring_find(&observer->events, begin) >
+           cluster_event_ring_find(&observer->events, end);
 }
 
 /* Adds the events that earlier processes have stored. Kinds of other versions are dropped. */
@@ -255,16 +273,17 @@ static void name_groups(const struct observer *observer, const struct batch *bat
     }
 }
 
-static struct cluster_event event_of_batch(const struct batch *batch, bool is_own)
+static struct cluster_event event_of_batch(const struct batch *batch)
 {
     struct cluster_event event = make_event(batch->kind);
     if (batch->kind == KIND_ELECTION && count_data_groups(batch) == 1) {
         uint64_t detail = batch->term * NODE_GROUPS_MAX + batch->group;
         event = make_shared(batch->kind, batch->subject, detail, CLUSTER_EVENT_WINDOW_UNLIMITED);
-    } else if (batch->kind == KIND_LEADER_LOST && !is_own) {
+    } else if (batch->kind == KIND_LEADER_LOST && !batch->is_own) {
         event = make_shared(batch->kind, batch->subject, 0, WINDOW_MS);
     }
     event.time_ms = batch->time_ms;
+    event.groups = batch->groups;
     if (count_data_groups(batch) <= 1) event.group = batch->group;
     return event;
 }
@@ -273,8 +292,7 @@ static void batch_end(struct http_server *server, struct batch *batch)
 {
     struct observer *observer = server->observer;
     enum kind kind = batch->kind;
-    bool is_own = batch->subject == node_self(server->node);
-    const struct cluster_event event = event_of_batch(batch, is_own);
+    const struct cluster_event event = event_of_batch(batch);
     bool is_single = count_data_groups(batch) <= 1;
     const char *who = batch->address;
     char of[GROUPS_TEXT_BYTES];
@@ -286,7 +304,7 @@ static void batch_end(struct http_server *server, struct batch *batch)
                (unsigned long long)batch->term);
     } else if (kind == KIND_ELECTION) {
         record(observer, kind, event, "%s was elected leader%s.", who, of);
-    } else if (kind == KIND_LEADER_LOST && is_own) {
+    } else if (kind == KIND_LEADER_LOST && batch->is_own) {
         record(observer, kind, event,
                "%s lost contact with a majority and stepped down as leader%s.", who, of);
     } else if (kind == KIND_LEADER_LOST) {
@@ -332,8 +350,11 @@ static void batch_add(struct http_server *server, enum kind kind, raft_id subjec
     /* A repeat for the same group is a new occurrence. */
     if ((batch->groups & bit) != 0) batch_end(server, batch);
     if (batch->groups == 0) {
-        *batch = (struct batch){
-            .kind = kind, .subject = subject, .time_ms = http_clock_ms(), .begun_ns = now_ns};
+        *batch = (struct batch){.kind = kind,
+                                .subject = subject,
+                                .is_own = subject == node_self(server->node),
+                                .time_ms = http_clock_ms(),
+                                .begun_ns = now_ns};
         (void)text_format(batch->address, sizeof batch->address, "%s", address);
     }
 
@@ -455,26 +476,45 @@ static void check_stops(struct observer *observer, const struct node_status *nod
     }
 }
 
+/* Records that a member has failed or returned, and returns whether it counts as live now. Being up
+ * does not make a member live, because a node assumes for a while after its start that all are. */
+static bool check_liveness(struct observer *observer, const struct node_status *node, uint32_t at,
+                           bool was_live)
+{
+    const char *address = node->members[at].address;
+    raft_id id = store_id_raft(&node->members[at].store_id);
+    bool is_live = was_live ? node->member_is_up[at] : describe_is_live(node, at);
+    if (is_live == was_live) return is_live;
+
+    const struct cluster_event down = make_shared(KIND_MEMBER_DOWN, id, 0, WINDOW_MS);
+    const struct cluster_event up = make_shared(KIND_MEMBER_UP, id, 0, WINDOW_MS);
+    /* The member's own events describe a planned stop and the next start. */
+    if (!is_live && find_stop(observer, id) == observer->stops_count) {
+        record(observer, KIND_MEMBER_DOWN, down, "%s stopped responding.", address);
+    } else if (is_live && is_unfinished(observer, down.key, up.key) &&
+               is_unfinished(observer, down.key, key_of(KIND_STOPPED, id, 0))) {
+        record(observer, KIND_MEMBER_UP, up, "%s is responding again.", address);
+    }
+    return is_live;
+}
+
 static void check_members(struct observer *observer, const struct node_status *node)
 {
     const struct node_status *before = &observer->node;
+    struct member_set live = {0};
     for (uint32_t i = 0; i < node->members_count; i++) {
-        const char *address = node->members[i].address;
         raft_id id = store_id_raft(&node->members[i].store_id);
         uint32_t at = find_member(before, id);
-        if (at == before->members_count) {
-            if (!observer->was_ready) continue;
+        bool is_new = at == before->members_count;
+        if (is_new && observer->was_ready) {
             record(observer, KIND_MEMBER_ADDED,
                    make_shared(KIND_MEMBER_ADDED, id, 0, CLUSTER_EVENT_WINDOW_UNLIMITED),
-                   "%s was added to the cluster.", address);
-        } else if (node->member_is_up[i] != before->member_is_up[at]) {
-            /* The member's own events describe a planned stop and the next start. */
-            if (find_stop(observer, id) < observer->stops_count) continue;
-            enum kind kind = node->member_is_up[i] ? KIND_MEMBER_UP : KIND_MEMBER_DOWN;
-            record(observer, kind, make_shared(kind, id, 0, WINDOW_MS), "%s %s.", address,
-                   node->member_is_up[i] ? "is responding again" : "stopped responding");
+                   "%s was added to the cluster.", node->members[i].address);
         }
+        if (check_liveness(observer, node, i, !is_new && member_set_has(observer->live, at)))
+            member_set_add(&live, i);
     }
+    observer->live = live;
 
     for (uint32_t i = 0; i < before->members_count && observer->was_ready; i++) {
         raft_id id = store_id_raft(&before->members[i].store_id);
@@ -498,6 +538,7 @@ static void check_tablets(struct http_server *server, const struct node_status *
     uint32_t count = node_get_tablets(server->node, tablets);
     uint32_t changed_count = 0;
     bool is_settled = true;
+    bool has_move = false; /* a tablet without a leader is not settled either */
     for (uint32_t i = 0; i < count; i++) {
         /* The sum of the ids does not depend on the order of the replicas. */
         uint64_t wanted = 0;
@@ -505,17 +546,23 @@ static void check_tablets(struct http_server *server, const struct node_status *
         changed_count += wanted != observer->wanted[i];
         observer->wanted[i] = wanted;
         is_settled = is_settled && tablets[i].is_settled;
+        has_move = has_move || (tablets[i].has_quorum && !tablets[i].is_settled);
     }
 
-    if (changed_count > 0 && observer->was_ready && !observer->is_moving) {
+    const struct cluster_event began = make_shared(KIND_MOVE, RAFT_ID_NONE, 0, WINDOW_MS);
+    const struct cluster_event finished = make_shared(KIND_MOVE, RAFT_ID_NONE, 1, WINDOW_MS);
+    if (!observer->was_ready) {
+        /* The further steps of a move that is older than this process begin no new move. */
+        observer->is_moving = has_move;
+    } else if (changed_count > 0 && !observer->is_moving) {
         observer->is_moving = true;
-        record(observer, KIND_MOVE, make_shared(KIND_MOVE, RAFT_ID_NONE, 0, WINDOW_MS),
-               "Replicas of %u tablet%s began to move.", changed_count,
+        record(observer, KIND_MOVE, began, "Replicas of %u tablet%s began to move.", changed_count,
                changed_count > 1 ? "s" : "");
     } else if (changed_count == 0 && observer->is_moving && is_settled) {
         observer->is_moving = false;
+        if (!is_unfinished(observer, began.key, finished.key)) return;
         int shards_count = __builtin_popcount(node->shards);
-        record(observer, KIND_MOVE, make_shared(KIND_MOVE, RAFT_ID_NONE, 1, WINDOW_MS),
+        record(observer, KIND_MOVE, finished,
                "The move of tablets finished, and the cluster has %d shard%s.", shards_count,
                shards_count > 1 ? "s" : "");
     }
@@ -635,6 +682,9 @@ void observer_create(struct http_server *server)
 void observer_destroy(struct http_server *server)
 {
     struct observer *observer = server->observer;
+    for (uint32_t i = 0; i < BATCHES_MAX; i++) {
+        if (observer->batches[i].groups != 0) batch_end(server, &observer->batches[i]);
+    }
     if (observer->file != NULL) event_file_destroy(observer->file, &observer->events);
     cluster_event_ring_deinit(&observer->events);
     free(TL_TAKE(&server->observer));

@@ -196,7 +196,12 @@ static void add_event(struct text *text, const struct round *round,
         item_add_number(text, "\",\"group\":", event->group);
     }
 
-    text_add_string(text, ",\"text\":\"");
+    text_add_string(text, ",\"groups\":[");
+    for (uint64_t left = event->groups; left != 0; left &= left - 1) {
+        item_add_number(text, left == event->groups ? "" : ",", (uint64_t)__builtin_ctzll(left));
+    }
+
+    text_add_string(text, "],\"text\":\"");
     text_add_json(text, event->text);
     add_observers(text, round, merged);
     text_add_string(text, "\"}");

@@ -1,8 +1,10 @@
 """Checks that any node shows the whole cluster: /v1/overview, its history, /v1/events, and faults
 on other nodes."""
 
+import collections
 import json
 import os
+import re
 import signal
 import threading
 import time
@@ -220,6 +222,57 @@ def test_events_survive_restarts(new_cluster):
     assert len(events(third, "disk_full")) == 2
 
 
+@pytest.mark.parametrize("options", [[], ["--shards", "1"]], ids=["one_group", "shards"])
+@pytest.mark.parametrize("sig", [signal.SIGKILL, signal.SIGTERM], ids=["crash", "stop"])
+def test_a_restart_repeats_no_event_about_another_node(new_cluster, options, sig):
+    cluster = new_cluster(3, options)
+    via, restarted, absent = cluster.nodes
+    is_crash = sig == signal.SIGKILL
+
+    def wait_sample(node):
+        """Waits for the node's next sample, with which it also checks the members."""
+        now_ms = get(node, PATHS[0])["time_ms"]
+        wait_for(
+            lambda: any(
+                sample["time_ms"] > now_ms
+                for sample in overview(node)[node.address]["report"]["samples"]
+            ),
+            10,
+            "the next sample",
+        )
+
+    def wait_absence(node):
+        wait_for(
+            lambda: absent.address not in get(node, "/key-value-store-view")["view"],
+            20,
+            "the node to be down",
+        )
+        wait_sample(node)
+
+    def about_absent(kind):
+        return [e["text"] for e in events(restarted, kind) if e["text"].startswith(absent.address)]
+
+    wait_connected(cluster)
+    for node in via, restarted:
+        wait_sample(node)
+    absent.kill(sig)
+    for node in via, restarted:
+        wait_absence(node)
+    assert restarted.kill(signal.SIGTERM) == 0
+    restarted.start()
+    cluster.wait_ready([via, restarted])
+    wait_absence(restarted)
+
+    absent.start()
+    cluster.wait_ready()
+    wait_connected(cluster)
+    for node in via, restarted:
+        wait_sample(node)
+    # An event that does not name its observers was recorded by both other nodes.
+    assert about_absent("member_down") == [f"{absent.address} stopped responding."] * is_crash
+    assert about_absent("member_up") == [f"{absent.address} is responding again."] * is_crash
+
+
 def test_resumed_nodes_do_not_report_a_running_node_as_failed(new_cluster):
     cluster = new_cluster(3)
     running = cluster.followers()[0]
@@ -326,6 +379,35 @@ def test_a_reshard_causes_few_events(new_cluster):
         assert any(
             each["raft"] for each in get(via, f"/v1/overview/history?group={group}")["nodes"]
         ), group
+
+
+def test_the_events_name_each_election_of_each_group(new_cluster):
+    """Checks the elections of a reshard and of a rolling restart against the nodes' logs."""
+    cluster = new_cluster(6, ["--shards", "2"])
+    via = cluster.nodes[0]
+
+    def has_all_elections():
+        logged = collections.Counter(
+            (node.address, int(group))
+            for node in cluster.nodes
+            for group in re.findall(rf"group=(\d+) leader={node.address} term=", node.log_text())
+        )
+        listed = collections.Counter(
+            (e["node"], group) for e in events(via, "election") for group in e["groups"]
+        )
+        return listed == logged and {group for _, group in listed} == set(range(25))
+
+    result = run_trilith([via], "reshard", "3", text=True)
+    assert result.returncode == 0, result
+    wait_for(has_all_elections, 40, "the elections of the reshard")
+    for node in cluster.nodes:
+        assert node.kill(signal.SIGTERM) == 0
+        node.start()
+        cluster.wait_ready()
+    wait_for(has_all_elections, 40, "the elections of the restarts")
+    assert len(events(via, "move")) == 2
+    assert not events(via, "member_added")
+    assert not any("[groups" in e["text"] for e in events(via, "election"))
 
 
 def shown(via, *words, code=0):

@@ -81,6 +81,21 @@ Test(http_cluster_events, a_second_cluster_event_of_a_node_is_another_occurrence
     expect(1, 110, 3);
 }
 
+Test(http_cluster_events, a_merged_event_has_the_groups_of_all_reports)
+{
+    struct cluster_event event = {.key = 7,
+                                  .window_ms = 10,
+                                  .group = CLUSTER_EVENT_NO_GROUP,
+                                  .kind = bytes_of("kind"),
+                                  .text = bytes_of("It happened.")};
+    for (uint32_t node = 0; node < TL_COUNT_OF(rings); node++) {
+        event.groups = 6u << node;
+        cluster_event_ring_add(&rings[node], 0, &event);
+    }
+    cr_assert_eq(merge(), 1u);
+    cr_assert_eq(merged[0].event.groups, 30u);
+}
+
 Test(http_cluster_events, an_unlimited_window_covers_a_late_observer)
 {
     add(0, 0, 100, 7, CLUSTER_EVENT_WINDOW_UNLIMITED);

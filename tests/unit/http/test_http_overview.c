@@ -208,6 +208,65 @@ Test(http_overview, damage_repair_snapshots_and_removals_are_described)
     expect_event("three.test:8083 was removed from the cluster.");
 }
 
+/* Lets the observer check the status, and returns the number of events that it has recorded. */
+static uint64_t count_new_events(void)
+{
+    uint64_t count = observer_events(server)->added_count;
+    observer_check(server);
+    return observer_events(server)->added_count - count;
+}
+
+static uint64_t set_member(bool is_connected, bool is_up)
+{
+    fake.status.member_is_connected[1] = is_connected;
+    fake.status.member_is_up[1] = is_up;
+    return count_new_events();
+}
+
+static void restart_observer(void)
+{
+    observer_destroy(server);
+    observer_create(server);
+}
+
+Test(http_overview, only_a_member_that_was_live_fails_and_returns)
+{
+    restart_observer();
+    cr_assert_eq(set_member(false, true) + set_member(false, false) + set_member(true, true), 0u);
+    cr_assert_eq(set_member(false, true) + set_member(true, true), 0u);
+    cr_assert_eq(set_member(false, false), 1u);
+    cr_assert_eq(set_member(true, true), 1u);
+    expect_event("two.test:8082 stopped responding.");
+    expect_event("two.test:8082 is responding again.");
+}
+
+Test(http_overview, a_move_that_is_older_than_the_process_does_not_begin_again)
+{
+    fake_shard();
+    fake.tablets[0].is_settled = false;
+    restart_observer();
+    observer_check(server);
+    fake.tablets[0].replicas[0]++;
+    cr_assert_eq(count_new_events(), 0u);
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) fake.tablets[i].is_settled = true;
+    cr_assert_eq(count_new_events(), 0u);
+
+    fake.tablets[0].replicas[0]++;
+    cr_assert_eq(count_new_events(), 1u);
+    cr_assert_eq(count_new_events(), 1u);
+    expect_event("The move of tablets finished");
+}
+
+Test(http_overview, an_event_names_all_its_groups)
+{
+    fake_shard();
+    restart_observer();
+    observer_check(server);
+    expect_event("\"kind\":\"started\",\"level\":\"info\",\"group\":null,\"groups\":[],");
+    expect_event("\"group\":null,\"groups\":[0,1,3,5,7,9,11,13,15,17,19,21,23],"
+                 "\"text\":\"" FAKE_ADDRESS " was elected leader of 12 tablets.\"");
+}
+
 Test(http_overview, parameters_are_checked)
 {
     static const char *const targets[] = {"/v1/overview?group=1", "/v1/overview/history?group=25",

@@ -61,3 +61,40 @@ Test(inquiry, an_event_is_safe_to_print)
     cr_assert_not(accepts_changed(good, good.count - 1, 0xff, accepts_cluster_event));
     buf_release(event);
 }
+
+/* Checks the encoded text of an event, and the groups that it is decoded with. */
+static void expect_groups(raft_group group, uint64_t groups, const char *text, const char *list,
+                          uint64_t decoded_groups)
+{
+    struct cluster_event event = {
+        .group = group, .groups = groups, .kind = bytes_of("k"), .text = bytes_of(text)};
+    struct buf *encoded = cluster_event_encode(&event);
+    struct bytes end = bytes_skip(buf_bytes(encoded), 28 + 1 + strlen(text));
+    cr_assert(list == NULL || bytes_equal(end, bytes_of(list)), "%s", text);
+
+    struct reader reader = reader_make(buf_bytes(encoded));
+    cr_assert_eq(cluster_event_decode(&reader, &event), TL_OK);
+    cr_assert(bytes_equal(event.text, bytes_of(text)), "%s", text);
+    cr_assert_eq(event.groups, decoded_groups, "%s", text);
+    buf_release(encoded);
+}
+
+Test(inquiry, the_groups_of_an_event_end_its_text)
+{
+    const raft_group none = CLUSTER_EVENT_NO_GROUP;
+    expect_groups(none, 0, "None.", "", 0);
+    expect_groups(3, 0, "Older.", "", 8);
+    expect_groups(3, 8, "One.", "", 8);
+    expect_groups(3, 9, "With group 0.", " [groups 0,3]", 9);
+    expect_groups(none, 0x1000002, "At [::1]:1.", " [groups 1,24]", 0x1000002);
+    expect_groups(none, UINT64_MAX, "All.", NULL, UINT64_MAX);
+
+    char longest[CLUSTER_EVENT_TEXT_BYTES_MAX + 1] = "";
+    memset(longest, 'x', CLUSTER_EVENT_TEXT_BYTES_MAX);
+    expect_groups(3, 9, longest, "", 8);
+
+    static const char *const texts[] = {
+        "a [groups ]",   "a [groups 2,1]", "a [groups 01,2]",          "a [groups 1,64]", "[::1]",
+        "a [groups 1,2", " [groups 1,2]",  "a [groups 1,99999999999]", "a [groups 3]"};
+    for (size_t i = 0; i < TL_COUNT_OF(texts); i++) expect_groups(3, 0, texts[i], "", 8);
+}
