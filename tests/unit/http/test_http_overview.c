@@ -53,7 +53,11 @@ Test(http_overview, terms_that_have_left_memory_are_remembered)
 
 Test(http_overview, only_the_direct_status_describes_the_caller)
 {
-    cr_assert(shows("/v1/status", "\"caller\":{\"name\":null,\"admin\":true}"));
+    json_t *root = json_of(request("GET", "/v1/status", "", NULL), 200);
+    const json_t *caller = json_object_get(root, "caller");
+    cr_assert(json_is_null(json_object_get(caller, "name")));
+    cr_assert(json_is_true(json_object_get(caller, "admin")));
+    json_decref(root);
     cr_assert_not(shows("/v1/overview", "\"caller\""));
 }
 
