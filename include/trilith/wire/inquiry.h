@@ -54,8 +54,8 @@ struct cluster_event {
     uint64_t key;
     uint32_t window_ms;
     raft_group group; /* the only data group, or else group 0, or CLUSTER_EVENT_NO_GROUP */
-    /* All groups that the event concerns; bit n is set for group n. An event that is encoded with 0,
-     * or whose text leaves no space for the list, is decoded with only `group`. */
+    /* All groups that the event concerns; bit n is set for group n. An event that is encoded with
+     * 0, or whose text leaves no space for the list, is decoded with only `group`. */
     uint64_t groups;
     enum cluster_event_level level;
     struct bytes kind; /* lower-case letters and underscores */

@@ -26,7 +26,7 @@ struct cluster_event_ring {
  * CLUSTER_EVENT_KINDS_MAX. */
 void cluster_event_ring_add(struct cluster_event_ring *ring, uint32_t kind,
                             const struct cluster_event *event);
-/* Returns the position of the newest event with this key, counted from 1, or 0 if there is none. */
+/* Returns the position of the newest event with the key, counted from 1, or else 0. */
 uint32_t cluster_event_ring_find(const struct cluster_event_ring *ring, uint64_t key);
 /* Returns all events as the payload of a reply. */
 struct buf *cluster_event_ring_encode(const struct cluster_event_ring *ring);
