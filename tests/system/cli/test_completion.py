@@ -53,7 +53,7 @@ SUGGESTIONS = {
     "trilith lock k -- ls --t": "",
     "trilith leader ": "transfer",
     "trilith upgrade ": "finish",
-    "trilith fault fi": "fixAll fixLink",
+    "trilith fault fi": "fixLink fixAll",
     "trilith fault print s": "serverList",
     "trilith fault fullDisk ": "on off",
     "trilithd --add": "--address",
