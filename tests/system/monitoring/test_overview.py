@@ -423,9 +423,15 @@ def test_the_status_says_how_many_nodes_must_return(new_cluster):
     for node in lost:
         node.kill()
     wait_output([via], ["status"], 5, "At least 1 of these nodes must return with its data: ")
-    found = get(via, "/v1/cluster")
-    for part in found, *found["shards"], *found["groups"]:
-        assert (len(part["must_return"]), part["must_return_count"]) == (2, 1), part
+
+    def counts():
+        found = get(via, "/v1/cluster")
+        return {
+            (len(part.get("must_return", [])), part.get("must_return_count"))
+            for part in (found, *found["shards"], *found["groups"])
+        }
+
+    wait_for(lambda: counts() == {(2, 1)}, 20, "both groups to lose their quorum")
 
     pair = new_cluster(2)
     pair.nodes[1].kill()
