@@ -42,8 +42,8 @@ struct merged_event {
     struct member_set observers; /* the indexes of the replies that report the occurrence */
 };
 /* Merges up to CLUSTER_MEMBERS_MAX valid replies in time order, and keeps the first event of each
- * occurrence, with the groups of all its events. out_merged must have space for CLUSTER_EVENTS_MAX events per reply. Returns the
- * number of merged events. */
+ * occurrence, with the groups of all its events. out_merged must have space for CLUSTER_EVENTS_MAX
+ * events per reply. Returns the number of merged events. */
 uint32_t cluster_events_merge(const struct bytes *replies, uint32_t replies_count,
                               struct merged_event *out_merged);
 
