@@ -100,9 +100,14 @@ struct seen_replica {
     raft_term term;
     raft_id leader;
     raft_term elected_term; /* the last term in which a leader was known */
+    uint64_t elected_ns;    /* when that leader became known */
     uint64_t installs_count;
     bool is_damaged;
 };
+
+/* What this process has last seen of a member. For a while after its start, a node only assumes
+ * that all members are up. */
+enum liveness { LIVENESS_UNSEEN = 0, LIVENESS_LIVE, LIVENESS_DOWN };
 
 /* The planned stop of another member. */
 struct stop {
@@ -124,9 +129,8 @@ struct observer {
     /* True once the node has been ready. Before that, a starting or joining node applies old
      * placement changes, which must not be recorded. */
     bool was_ready;
-    struct node_status node; /* the node's status at the previous check */
-    /* The members of `node` that this process has seen live, and that have not been down since. */
-    struct member_set live;
+    struct node_status node;                     /* the node's status at the previous check */
+    enum liveness liveness[CLUSTER_MEMBERS_MAX]; /* of each member of `node` */
     struct seen_replica replicas[NODE_GROUPS_MAX];
     uint64_t wanted[TABLETS_COUNT]; /* a checksum of each tablet's intended replicas */
     bool is_moving;
@@ -347,8 +351,11 @@ static void batch_add(struct http_server *server, enum kind kind, raft_id subjec
     uint64_t bit = UINT64_C(1) << status->group;
     uint64_t now_ns = clock_boottime_ns();
 
-    /* A repeat for the same group is a new occurrence. */
-    if ((batch->groups & bit) != 0) batch_end(server, batch);
+    /* A repeat for the same group is a new occurrence. An event has the time of its batch's
+     * beginning, so an election must not join a batch that is older than the previous election. */
+    bool is_overtaken = kind == KIND_ELECTION && batch->groups != 0 &&
+                        batch->begun_ns < server->observer->replicas[status->group].elected_ns;
+    if ((batch->groups & bit) != 0 || is_overtaken) batch_end(server, batch);
     if (batch->groups == 0) {
         *batch = (struct batch){.kind = kind,
                                 .subject = subject,
@@ -434,6 +441,7 @@ static void check_replica(struct http_server *server, const struct node_status *
         bool is_shared = !node->is_sharded && group == NODE_DATA_GROUP;
         if (is_shared || raft->leader == self)
             batch_add(server, KIND_ELECTION, raft->leader, &status);
+        seen->elected_ns = clock_boottime_ns();
     }
 
     if (status.is_damaged != seen->is_damaged) {
@@ -476,32 +484,33 @@ static void check_stops(struct observer *observer, const struct node_status *nod
     }
 }
 
-/* Records that a member has failed or returned, and returns whether it counts as live now. Being up
- * does not make a member live, because a node assumes for a while after its start that all are. */
-static bool check_liveness(struct observer *observer, const struct node_status *node, uint32_t at,
-                           bool was_live)
+/* Records that a member has failed or returned, and returns its new liveness. */
+static enum liveness check_liveness(struct observer *observer, const struct node_status *node,
+                                    uint32_t at, enum liveness before)
 {
+    enum liveness now = before;
+    if (describe_is_live(node, at)) now = LIVENESS_LIVE;
+    if (!node->member_is_up[at]) now = LIVENESS_DOWN;
+    if (now == before || before == LIVENESS_UNSEEN) return now;
+
     const char *address = node->members[at].address;
     raft_id id = store_id_raft(&node->members[at].store_id);
-    bool is_live = was_live ? node->member_is_up[at] : describe_is_live(node, at);
-    if (is_live == was_live) return is_live;
-
     const struct cluster_event down = make_shared(KIND_MEMBER_DOWN, id, 0, WINDOW_MS);
     const struct cluster_event up = make_shared(KIND_MEMBER_UP, id, 0, WINDOW_MS);
     /* The member's own events describe a planned stop and the next start. */
-    if (!is_live && find_stop(observer, id) == observer->stops_count) {
+    if (now == LIVENESS_DOWN && find_stop(observer, id) == observer->stops_count) {
         record(observer, KIND_MEMBER_DOWN, down, "%s stopped responding.", address);
-    } else if (is_live && is_unfinished(observer, down.key, up.key) &&
+    } else if (now == LIVENESS_LIVE && is_unfinished(observer, down.key, up.key) &&
                is_unfinished(observer, down.key, key_of(KIND_STOPPED, id, 0))) {
         record(observer, KIND_MEMBER_UP, up, "%s is responding again.", address);
     }
-    return is_live;
+    return now;
 }
 
 static void check_members(struct observer *observer, const struct node_status *node)
 {
     const struct node_status *before = &observer->node;
-    struct member_set live = {0};
+    enum liveness liveness[CLUSTER_MEMBERS_MAX] = {0};
     for (uint32_t i = 0; i < node->members_count; i++) {
         raft_id id = store_id_raft(&node->members[i].store_id);
         uint32_t at = find_member(before, id);
@@ -511,10 +520,10 @@ static void check_members(struct observer *observer, const struct node_status *n
                    make_shared(KIND_MEMBER_ADDED, id, 0, CLUSTER_EVENT_WINDOW_UNLIMITED),
                    "%s was added to the cluster.", node->members[i].address);
         }
-        if (check_liveness(observer, node, i, !is_new && member_set_has(observer->live, at)))
-            member_set_add(&live, i);
+        liveness[i] =
+            check_liveness(observer, node, i, is_new ? LIVENESS_UNSEEN : observer->liveness[at]);
     }
-    observer->live = live;
+    memcpy(observer->liveness, liveness, sizeof liveness);
 
     for (uint32_t i = 0; i < before->members_count && observer->was_ready; i++) {
         raft_id id = store_id_raft(&before->members[i].store_id);

@@ -273,6 +273,31 @@ def test_a_restart_repeats_no_event_about_another_node(new_cluster, options, sig
     assert about_absent("member_up") == [f"{absent.address} is responding again."] * is_crash
 
 
+def test_a_node_does_not_report_a_return_that_it_has_missed(new_cluster):
+    cluster = new_cluster(3, ["--enable-fault-injection"])
+    via, late, crashed = cluster.nodes
+    wait_connected(cluster)
+    crashed.kill()
+    wait_for(
+        lambda: [e["text"] for e in events(via, "member_down")]
+        == [f"{crashed.address} stopped responding."],
+        20,
+        "both nodes to notice the failure",
+    )
+    assert late.kill(signal.SIGTERM) == 0
+    crashed.start()
+    wait_event(via, "member_up", crashed.address)
+    late.start()
+    cluster.wait_ready()
+    wait_connected(cluster)
+    # A node records its events in order, so a false one would be listed before this one.
+    assert fault(late, late, "slow-disk", ms=1).status == 200
+    wait_event(late, "fault", "slowed")
+    assert [e["text"] for e in events(late, "member_up")] == [
+        f"{crashed.address} is responding again. This was noticed by {via.address}."
+    ]
+
+
 def test_resumed_nodes_do_not_report_a_running_node_as_failed(new_cluster):
     cluster = new_cluster(3)
     running = cluster.followers()[0]

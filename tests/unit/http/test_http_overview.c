@@ -271,6 +271,25 @@ Test(http_overview, an_event_names_all_its_groups)
                  "\"text\":\"" FAKE_ADDRESS " was elected leader of 12 tablets.\"");
 }
 
+Test(http_overview, an_election_is_not_dated_before_the_previous_one_of_its_group)
+{
+    fake_shard();
+    restart_observer();
+    fake.status.groups_count = 2;
+    observer_check(server);
+
+    raft_id self = fake.group.raft.leader;
+    fake.status.groups[0] = 3;
+    fake.status.groups_count = 1;
+    fake.group.raft.leader = store_id_raft(&fake.status.members[1].store_id);
+    observer_check(server);
+    fake.group.raft.leader = self;
+    fake.group.raft.term++;
+    observer_check(server);
+    expect_event("\"groups\":[0,1],\"text\":\"" FAKE_ADDRESS " was elected");
+    expect_event("\"groups\":[3],\"text\":\"" FAKE_ADDRESS " was elected");
+}
+
 Test(http_overview, parameters_are_checked)
 {
     static const char *const targets[] = {"/v1/overview?group=1", "/v1/overview/history?group=25",

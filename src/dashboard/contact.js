@@ -1,0 +1,38 @@
+/* contact.js - says when the page has no present state, and offers the pages of other members. */
+
+import {$, html, update} from "./dom.js";
+import {duration, moment} from "./format.js";
+
+const LINKS_MAX = 8;
+
+/* A proxy's scheme says nothing about that of the nodes. */
+function schemeOf({address, report}) {
+    if (location.host === address) return location.protocol;
+    return report.status.security.open ? "http:" : "https:";
+}
+
+/* Returns links to the same view on the members that are most likely to respond. */
+function linksOf({nodes, self}) {
+    return nodes
+        .filter(node => node !== self)
+        .sort((a, b) => (b.reportedMs ?? 0) - (a.reportedMs ?? 0))
+        .slice(0, LINKS_MAX)
+        .map(({address}) => [
+            " ",
+            html("a", {href: `${schemeOf(self)}//${address}/ui/${location.hash}`}, address),
+        ]);
+}
+
+export function showContact({cluster, members, failure, isOld, nowMs}) {
+    document.body.classList.toggle("stale", isOld);
+    $("old").hidden = !isOld;
+    update(
+        $("old"),
+        isOld &&
+            `The state below is old: it was last confirmed at ${moment(cluster.timeMs, nowMs)}, ` +
+                `${duration(nowMs - cluster.timeMs)} ago.`,
+    );
+    const links = failure !== null && members !== null ? linksOf(members) : [];
+    $("others").hidden = links.length === 0;
+    update($("others"), links.length > 0 && ["Open the page of another member:", links]);
+}

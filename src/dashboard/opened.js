@@ -1,0 +1,288 @@
+/* opened.js - shows one key in the editor, and keeps it current.
+ *
+ * The key is read again after each poll. Unlike a watch, that needs no connection of its own,
+ * passes every proxy, and also finds a changed expiry. The user's text is replaced only with their
+ * consent.
+ */
+
+import {Refusal, explainRead, keyPath, reasonOf, request} from "./api.js";
+import {hex, printable, rawOfBytes, rawOfPrintable, textOf} from "./bytes.js";
+import {$, confirmed, say, update} from "./dom.js";
+import {count, plural} from "./format.js";
+
+const BINARY_BYTES_SHOWN = 256;
+const CHECKING = "Checking whether the key has changed…";
+
+export const ABSENT = 0; // The revision of a key that does not exist.
+export const fields = $("editor").elements;
+
+/* Dispatches "open" when a key is opened or closed. */
+export const editor = new EventTarget();
+
+const keyField = $("reader").elements.key;
+
+/* Returns a state of a key. `raw` is its value, which is binary if a text field would change its
+ * bytes. `lineEnd` is the line end of the value, because a text field changes it to "\n". */
+export function stateOf(key, revision, raw, lease) {
+    const text = textOf(raw);
+    const lineEnd = text?.includes("\r\n") ? "\r\n" : "\n";
+    const isBinary = text === null || text !== text.replace(/\r\n?|\n/g, lineEnd);
+    return {key, revision, raw, isBinary, lineEnd, lease};
+}
+
+export const absent = key => stateOf(key, ABSENT, "", null);
+
+let known = absent(""); // The state to which the fields belong.
+let stage = "named"; // "named" until the key is opened, then "unread" or "read".
+let doubt = null; // A sentence that says why `known` may be out of date, or null.
+let outcome = null; // The result of the user's last action, as {kind, text, isUnknown}, or null.
+let theirRevision = null; // The revision that conflicts with the user's text, or null.
+let isEdited = false;
+let isTtlEdited = false;
+let isChanging = false;
+let isRefused = false; // True if repeating the last read would not help.
+let lastRead = null; // The identity of the read whose result is awaited, or null.
+
+export const knownState = () => known;
+export const openedKey = () => (stage === "named" ? undefined : known.key);
+export const conflictRevision = () => theirRevision;
+export const hasUnsavedText = () => isEdited;
+
+// ---- showing ----
+
+function describeKey() {
+    const {key, revision, raw, isBinary, lease} = known;
+    if (stage === "named") {
+        return key === "" ? "" : "This key has not been read. Write creates it, unless it exists.";
+    }
+    if (stage === "unread") return "";
+    if (revision === ABSENT) {
+        return theirRevision === null ? "This key does not exist. Write creates it." : "";
+    }
+    return (
+        `Revision ${count(revision)}, ${plural(raw.length, "byte")}` +
+        (lease === null ? "." : `, with lease ${lease}.`) +
+        (isBinary ? " The value is binary: it is shown in hexadecimal, and cannot be edited." : "")
+    );
+}
+
+function describeConflict() {
+    if (theirRevision === ABSENT) return "This key has been deleted or has expired.";
+    const revision = `revision ${count(theirRevision)}`;
+    return outcome?.isUnknown
+        ? `This key now has ${revision}, possibly because your request has taken effect.`
+        : `Another client has written this key, which now has ${revision}.`;
+}
+
+function show() {
+    say($("outcome"), outcome?.kind ?? "note", outcome?.text);
+    say($("key-state"), "note", describeKey());
+    say($("doubt"), "warn", doubt);
+    $("conflict").hidden = theirRevision === null;
+    update($("conflict-text"), theirRevision !== null && describeConflict());
+    fields.value.readOnly = isChanging || known.isBinary;
+    fields.type.readOnly = fields.ttl.readOnly = isChanging;
+    $("write").disabled = known.isBinary;
+    $("delete").disabled = $("download").disabled = known.revision === ABSENT;
+}
+
+/* Shows the result of an action. */
+export function report(kind, text, isUnknown = false) {
+    outcome = {kind, text, isUnknown};
+    show();
+}
+
+function fill(state, type) {
+    const {raw, isBinary} = state;
+    if (state.revision !== known.revision) $("command").hidden = true;
+    known = state;
+    theirRevision = null;
+    isEdited = isTtlEdited = false;
+    fields.value.value = isBinary
+        ? Array.from(raw.slice(0, BINARY_BYTES_SHOWN), hex).join(" ") +
+          (raw.length > BINARY_BYTES_SHOWN ? " …" : "")
+        : textOf(raw);
+    fields.type.value = state.revision === ABSENT ? fields.type.defaultValue : type;
+    if (state.revision === ABSENT) fields.ttl.value = "";
+}
+
+/* An expiry changes without a new revision. It is taken from each response, unless the user has
+ * chosen one. */
+function fillExpiry({lease, ttl}) {
+    known = {...known, lease};
+    if (!isTtlEdited) fields.ttl.value = ttl === null || lease !== null ? "" : Math.max(1, ttl);
+}
+
+// ---- reading ----
+
+/* A proxy that compresses responses turns the tag "7" into W/"7" or "7-gzip". */
+function revisionOf(response) {
+    const digits = /^(?:W\/)?"(\d+)/.exec(response.headers.get("ETag") ?? "")?.[1];
+    if (digits === undefined) {
+        throw new Refusal(response.status, {message: "has removed the ETag header"});
+    }
+    return Number(digits);
+}
+
+/* Resolves to {state, type, lease, ttl}. The state is null if the key still has `revision`. */
+async function fetchKey(key, revision, options) {
+    const headers = revision === ABSENT ? {} : {"If-None-Match": `"${revision}"`};
+    let response;
+    try {
+        response = await request(keyPath(key), {...options, headers});
+    } catch (error) {
+        if (error.code === "not_found") return {state: absent(key), lease: null, ttl: null};
+        throw error;
+    }
+    const [type, lease, ttl] = ["Content-Type", "Trilith-Lease", "Trilith-TTL"].map(name =>
+        response.headers.get(name),
+    );
+    if (response.status === 304) return {state: null, lease, ttl};
+    const raw = rawOfBytes(new Uint8Array(await response.arrayBuffer()));
+    return {state: stateOf(key, revisionOf(response), raw, lease), type, lease, ttl};
+}
+
+const isWorking = () =>
+    isEdited || (known.revision !== ABSENT && document.activeElement === fields.value);
+
+function accept({state, type, lease, ttl}) {
+    const isOther = state !== null && state.revision !== known.revision;
+    if (state !== null) {
+        if (isOther && isWorking()) theirRevision = state.revision;
+        else if (isEdited) theirRevision = null;
+        else fill(state, type);
+    }
+    if (document.activeElement !== fields.ttl || isOther) fillExpiry({lease, ttl});
+}
+
+/* Reads the opened key. Only a read in the background is conditional. */
+async function read(isBackground = false) {
+    const thisRead = (lastRead = {});
+    const {key, revision} = known;
+    const seen = isWorking() ? (theirRevision ?? revision) : revision;
+    try {
+        const found = await fetchKey(key, isBackground ? seen : ABSENT, {isBackground});
+        if (lastRead !== thisRead) return;
+        accept(found);
+        if (isBackground && known.revision !== revision && outcome?.kind === "good") outcome = null;
+        stage = "read";
+        doubt = null;
+        isRefused = false;
+    } catch (error) {
+        if (lastRead !== thisRead) return;
+        isRefused = error.isFinal === true;
+        doubt =
+            stage === "read"
+                ? `The key may have changed, because it cannot be read: ${reasonOf(error)}.`
+                : explainRead(error);
+    }
+    lastRead = null;
+    show();
+}
+
+export function followKey() {
+    if (stage !== "named" && lastRead === null && !isChanging && !isRefused) read(true);
+}
+
+/* Notes that the key is no longer followed. */
+export function leaveKey() {
+    lastRead = null;
+    isRefused = false;
+    if (stage !== "read" || doubt !== null) return;
+    doubt = CHECKING;
+    show();
+}
+
+// ---- choosing a key ----
+
+/* Resolves to whether the fields may be emptied. */
+async function mayDiscard() {
+    return !isEdited || confirmed("Discard your unsaved changes to the key?", "Discard");
+}
+
+function choose(state, newStage) {
+    known = state;
+    stage = newStage;
+    outcome = theirRevision = lastRead = null;
+    doubt = stage === "unread" ? "Reading…" : null;
+    isRefused = false;
+    $("command").hidden = true;
+    show();
+    editor.dispatchEvent(new Event("open"));
+}
+
+function clear(key, newStage) {
+    fill(absent(key));
+    keyField.value = printable(key);
+    choose(known, newStage);
+}
+
+/* Opens a key without asking. */
+export function discardAndOpen(key) {
+    clear(key, "unread");
+    read();
+}
+
+export async function openKey(key) {
+    if (await mayDiscard()) discardAndOpen(key);
+}
+
+/* Empties the editor, and begins a name with the prefix. Resolves to false if the user objects. */
+export async function closeKey(prefix = "") {
+    const isAgreed = await mayDiscard();
+    if (isAgreed) clear(prefix, "named");
+    return isAgreed;
+}
+
+/* The text stays, so that it can be written under the new name. The expiry was that of the old key,
+ * and hexadecimal digits are not the value. */
+keyField.oninput = () => {
+    const key = rawOfPrintable(keyField.value);
+    if (known.isBinary) fill(absent(key));
+    if (!isTtlEdited) fields.ttl.value = "";
+    choose({...absent(key), lineEnd: known.lineEnd}, "named");
+};
+
+// ---- changing ----
+
+/* Resolves to the state with the lease that the key has now, and puts its TTL into the field. The
+ * condition of a write does not protect the expiry. */
+export async function withPresentExpiry(state) {
+    if (isTtlEdited || state.revision === ABSENT) return state;
+    const found = await fetchKey(state.key, state.revision);
+    if (known.key === state.key) fillExpiry(found);
+    return {...state, lease: found.lease};
+}
+
+/* Runs an action that may change the key, and then reads the key. The action resolves to the state
+ * that it has produced, or to undefined. */
+export async function change(action) {
+    if (isChanging) return;
+    const {key, revision} = known;
+    isEdited ||= revision === ABSENT; // A text that was copied from another key outlasts a failure.
+    isChanging = true;
+    lastRead = null;
+    const state = await action().finally(() => (isChanging = false));
+    if (known.key === key && state !== undefined) {
+        fill(state, fields.type.value);
+        stage = "read";
+        doubt = null;
+    } else if (known.key === key && stage === "named") {
+        stage = "unread";
+    }
+    show();
+    editor.dispatchEvent(new Event("open"));
+    if (stage !== "named") await read();
+}
+
+$("editor").oninput = ({target}) => {
+    isEdited = true;
+    isTtlEdited ||= target === fields.ttl;
+};
+$("reader").onsubmit = event => {
+    event.preventDefault();
+    openKey(known.key);
+};
+addEventListener("beforeunload", event => {
+    if (isEdited) event.preventDefault();
+});
