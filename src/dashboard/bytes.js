@@ -4,8 +4,11 @@
  * order of the database, and can be searched and sliced.
  */
 
-/* These characters are invisible or reorder the text, so they can disguise a key. */
-const DECEPTIVE = /[\p{Cc}\p{Bidi_Control}\u200b\u2028\u2029\ufeff]/gu;
+/* These characters are invisible, look like a space or reorder the text, so they can disguise a
+ * key. */
+const DECEPTIVE = /(?! )[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}]/gu;
+/* Spaces that cannot be seen or counted, and a backslash that would be read as an escape. */
+const AMBIGUOUS = /^ +| {2,}| $|\\(?=x[0-9a-f]{2})/gi;
 
 export const hex = character => character.charCodeAt(0).toString(16).padStart(2, "0");
 
@@ -26,13 +29,24 @@ export function textOf(raw) {
     }
 }
 
-/* Returns the bytes as one line of text, with escapes for those that cannot be shown. */
+/* Returns whether the bytes are text without deceptive characters. */
+export const isPlainText = raw => textOf(raw)?.search(DECEPTIVE) === -1;
+
+/* Returns the bytes as one line of text, with escapes such as \x0a, so that different bytes look
+ * different. Text that is not normalized looks like text that is, so it is shown as bytes. */
 export function printable(raw) {
     const escape = part => Array.from(part, character => `\\x${hex(character)}`).join("");
-    return (
-        textOf(raw)?.replace(DECEPTIVE, character => escape(rawOfText(character))) ??
-        raw.replace(/[^ -~]/g, escape)
-    );
+    const marked = raw.replace(AMBIGUOUS, escape);
+    const text = textOf(marked);
+    return text !== null && text === text.normalize()
+        ? text.replace(DECEPTIVE, character => escape(rawOfText(character)))
+        : marked.replace(/[^ -~]/g, escape);
 }
 
+const characterOf = (_, digits) => String.fromCharCode(parseInt(digits, 16));
+
+/* Reverses printable(), so that a field can name any key. */
+export const rawOfPrintable = text => rawOfText(text).replace(/\\x([0-9a-f]{2})/gi, characterOf);
+
 export const percentEncoded = raw => raw.replace(/[^\w.~-]/g, character => `%${hex(character)}`);
+export const percentDecoded = text => rawOfText(text).replace(/%([0-9a-f]{2})/gi, characterOf);

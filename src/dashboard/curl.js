@@ -1,6 +1,6 @@
 /* curl.js - writes a request as a command for a POSIX shell. */
 
-import {bytesOfRaw, printable, textOf} from "./bytes.js";
+import {bytesOfRaw, isPlainText, textOf} from "./bytes.js";
 
 const ARGUMENT_BYTES_MAX = 4096; // The system limits the arguments of curl, but not of printf.
 
@@ -18,9 +18,7 @@ function printfFormat(raw) {
 /* `body` is a raw string. The command takes the token from the environment, so that it can be
  * shared. */
 export function curlCommand({url, method, headers = {}, body, needsToken}) {
-    const isPlain =
-        body === undefined ||
-        (body.length <= ARGUMENT_BYTES_MAX && printable(body) === textOf(body));
+    const isPlain = body === undefined || (body.length <= ARGUMENT_BYTES_MAX && isPlainText(body));
     return [
         !isPlain && `printf ${quoted(printfFormat(body))} |`,
         "curl",

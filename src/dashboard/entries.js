@@ -1,6 +1,6 @@
 /* entries.js - lists the newest entries of this node's log, with their operations and hashes. */
 
-import {explainRead, requestJson} from "./api.js";
+import {explainRead, load} from "./api.js";
 import {keyOf, printable, rawOfJson} from "./bytes.js";
 import {$, badge, html, update} from "./dom.js";
 import {clock, count, plural} from "./format.js";
@@ -9,6 +9,7 @@ import {replicaOf} from "./model.js";
 const ENTRIES_MAX = 10;
 const HASH_DIGITS = 8;
 
+let shownGroup = null;
 let loadedVersion = null;
 let isLoading = false;
 
@@ -62,15 +63,19 @@ function showInstead(reason) {
 }
 
 /* The node reads the entries from its disk, so they are requested only when the log has changed. */
-export async function showEntries({cluster, group, isAdmin, failure}) {
+export async function showEntries({cluster, group, caller, isOld}) {
     const replica = replicaOf(cluster.self, group);
-    if (!isAdmin) return showInstead("Only a token with the right admin may read the entries.");
+    if (group !== shownGroup) showInstead(isOld ? "The entries have not been read." : "Reading…");
+    shownGroup = group;
+    if (!caller?.admin)
+        return showInstead("Only a token with the right admin may read the entries.");
     if (!replica) return showInstead("This node has no replica of the group.");
     const version = [group, replica.term, replica.last, replica.commit].join();
-    if (isLoading || failure !== null || version === loadedVersion) return;
+    if (isLoading || isOld || version === loadedVersion) return;
     isLoading = true;
     try {
-        const {blocks} = await requestJson(`log?group=${group}&limit=${ENTRIES_MAX}`);
+        const {blocks} = await load(`log?group=${group}&limit=${ENTRIES_MAX}`);
+        if (group !== shownGroup) return;
         loadedVersion = version;
         $("entries-table").hidden = false;
         update($("entries-note"), "Each entry contains the hash of the entry before it.");

@@ -1,31 +1,35 @@
 /* faults.js - breaks links, disks and processes of nodes that run with --enable-fault-injection. */
 
-import {Refusal, explainChange, post, request} from "./api.js";
+import {explainChange, isOutcomeUnknown, post, requestJson} from "./api.js";
 import {$, classes, confirmed, html, say, spoken, update} from "./dom.js";
-import {subject} from "./format.js";
-import {DATA_GROUP, addressesOf, hasBroken, isLinked, majorityOf, pairsOf} from "./model.js";
+import {list, subject} from "./format.js";
+import {DATA_GROUP, addressesOf, hasBroken, isLinked, majorityOf} from "./model.js";
 
 const PAUSE_MS = 3000;
 const SLOW_DISK_MS = 300;
 const STRANDED_KEY = "stranded";
 
 let shown = null; // The state of app.js.
+let lastAction = Promise.resolve();
 
-const acceptsFaults = node => node.isReporting && node.report.fault_injection;
+const acceptsFaults = node => !shown.isOld && node.isReporting && node.report.fault_injection;
 const isBroken = (a, b) => hasBroken(a, b) || hasBroken(b, a);
 
 function inject(node, name, body) {
     return post(`faults/${name}?node=${encodeURIComponent(node.address)}`, body);
 }
 
-/* Runs an action, which resolves to a sentence about its result. */
-async function perform(action) {
-    say($("fault-result"), "note", "Working…");
-    try {
-        say($("fault-result"), "note", await action());
-    } catch (error) {
-        say($("fault-result"), "bad", explainChange(error));
-    }
+/* Runs an action, which resolves to a sentence about its result. The actions run in the order of
+ * the clicks, so that a fault cannot overtake its restoration. */
+function perform(action) {
+    lastAction = lastAction.then(async () => {
+        say($("fault-result"), "note", "Working…");
+        try {
+            say($("fault-result"), "note", await action());
+        } catch (error) {
+            say($("fault-result"), "bad", explainChange(error));
+        }
+    });
 }
 
 // ---- links ----
@@ -76,25 +80,26 @@ async function strandWrite() {
     await Promise.all(companions.map(node => cutOff(node, majority)));
     await cutOff(self, majority);
     const done = `${subject(addressesOf([self, ...companions]), "was", "were")} cut off.`;
-    say($("fault-result"), "note", `${done} The write waits for a majority…`);
-    try {
-        await request(`kv/${STRANDED_KEY}`, {method: "PUT", body: "minority"});
-        return `${done} The write was committed after all.`;
-    } catch (error) {
-        return `${done} The write was not acknowledged. ${explainChange(error)}`;
-    }
+    // The links can be restored while the write waits.
+    requestJson(`kv/${STRANDED_KEY}`, {method: "PUT", body: "minority"})
+        .then(
+            () => "The write was committed after all.",
+            error => `The write was not acknowledged. ${explainChange(error)}`,
+        )
+        .then(result => say($("fault-result"), "note", `${done} ${result}`));
+    return `${done} The write waits for a majority…`;
 }
 
+/* The last reports may lack a fault, so every node that may have one is asked to end its own. */
 async function endFaults() {
-    const {nodes} = shown.cluster;
-    const broken = pairsOf(nodes).filter(pair => isBroken(...pair));
-    await Promise.all(broken.map(pair => restoreLink(...pair)));
-    for (const node of nodes.filter(acceptsFaults)) {
-        const {faults} = node.report.status;
-        if (faults.slow_disk_ms > 0) await inject(node, "slow-disk", {ms: 0});
-        if (faults.full_disk) await inject(node, "full-disk", {on: false});
-    }
-    return "All links and disks are restored.";
+    const nodes = shown.cluster.nodes.filter(node => node.report?.fault_injection ?? true);
+    const results = await Promise.allSettled(nodes.map(node => inject(node, "fix-all")));
+    const silent = nodes.filter((_, i) => results[i].status === "rejected");
+    if (silent.length === 0) return "All links and disks are restored.";
+    return (
+        `${nodes.length - silent.length} of ${nodes.length} nodes have ended their faults. ` +
+        `Those of ${list(addressesOf(silent))} may still be on.`
+    );
 }
 
 function linkCell(a, b) {
@@ -135,7 +140,7 @@ async function kill(node) {
         await inject(node, "fail-process");
     } catch (error) {
         // The process ends before it can respond.
-        if (error instanceof Refusal && !error.isUnknown) throw error;
+        if (!isOutcomeUnknown(error)) throw error;
     }
     return `${node.address} was told to end its process.`;
 }
@@ -152,7 +157,7 @@ function faultButtons(node) {
             {
                 type: "button",
                 value: `${label} ${node.address}`,
-                "aria-pressed": isOn?.toString(),
+                "aria-pressed": acceptsFaults(node) && isOn?.toString(),
                 disabled: !acceptsFaults(node),
                 onclick: () => perform(action),
             },
@@ -168,6 +173,7 @@ function faultButtons(node) {
     ];
 }
 
+addEventListener("hashchange", () => update($("fault-result")));
 $("end-faults").onclick = () => perform(endFaults);
 $("strand").onclick = () => perform(strandWrite);
 

@@ -5,7 +5,7 @@
  * them, and are converted to the clock of the page's node when they are read.
  */
 
-import {requestJson} from "./api.js";
+import {load as loadJson} from "./api.js";
 
 export const HISTORY_MS = 600000;
 const SAMPLE_GAP_MS_MAX = 2500; // A node without a sample for longer was not running.
@@ -68,7 +68,7 @@ export function record(cluster) {
 export async function load() {
     needsLoad = false;
     try {
-        const {nodes} = await requestJson(`overview/history?group=${trackedGroup}`);
+        const {nodes} = await loadJson(`overview/history?group=${trackedGroup}`);
         for (const {address, samples, raft} of nodes) add(address, samples ?? [], raft ?? []);
         return true;
     } catch {

@@ -1,25 +1,40 @@
-/* keys.js - lists keys in folders, and keeps the list current through a watch.
+/* keys.js - lists keys in folders, keeps the list current, and keeps the place in the URL.
  *
- * A browser has only six connections to a node, and a watch occupies one. So the watch runs only
- * while the view is visible. All keys and prefixes here are raw strings (see bytes.js).
+ * The list is read every few seconds, because a changed expiry causes no event, and sooner if a
+ * watch reports a change. A browser has only six connections to a node, and a watch occupies one.
+ * So the watch runs only while the view is visible. All keys and prefixes here are raw strings (see
+ * bytes.js).
  */
 
-import {explainRead, requestJson, sleep, watch} from "./api.js";
-import {keyOf, percentEncoded, printable, rawOfJson, rawOfText, textOf} from "./bytes.js";
+import {explainRead, load, sleep, watch} from "./api.js";
+import {
+    keyOf,
+    percentDecoded,
+    percentEncoded,
+    printable,
+    rawOfJson,
+    rawOfPrintable,
+} from "./bytes.js";
 import {$, badge, html, say, update} from "./dom.js";
-import {editor, newKey, noteChange, openKey, openedKey} from "./editor.js";
-import {count, duration} from "./format.js";
+import "./editor.js";
+import {clock, count, duration} from "./format.js";
+import {closeKey, editor, followKey, leaveKey, openKey, openedKey} from "./opened.js";
 
 const ROWS_MAX = 25;
-const RELIST_MS = 500;
+const RELIST_MS_MIN = 500;
+const RELIST_MS_MAX = 5000;
+const LIST_MS_MAX = 10000;
 const RETRY_MS = 2000;
 const FORBIDDEN = "This token may not list these keys. Enter a prefix that it may read.";
+const NO_PAGE = {rows: [], next: null, readMs: null};
 
 let prefix = "";
 let starts = [""]; // The first keys of the pages up to the one that is shown.
-let page = {rows: [], next: null};
+let page = NO_PAGE;
 let isOutdated = false;
+let isWatching = false;
 let following = null; // The controller that ends the watch and the listing.
+let isNavigating = false; // True while the view moves to the place that the URL names.
 
 function rowOf(item) {
     const expiresMs = item.ttl === undefined ? null : performance.now() + item.ttl * 1000;
@@ -32,12 +47,12 @@ async function readPage(start, signal) {
     const rows = [];
     for (let after = ""; after !== null && rows.length <= ROWS_MAX; ) {
         const query = `${range}&limit=${ROWS_MAX + 1}&after=${percentEncoded(after)}`;
-        const {items, next, next_encoding} = await requestJson(`kv?${query}&delimiter=/`, {signal});
+        const {items, next, next_encoding} = await load(`kv?${query}&delimiter=/`, {signal});
         signal.throwIfAborted();
         rows.push(...items.map(rowOf));
         after = next === null ? null : rawOfJson(next, next_encoding);
     }
-    return {rows: rows.slice(0, ROWS_MAX), next: rows[ROWS_MAX]?.path ?? null};
+    return {rows: rows.slice(0, ROWS_MAX), next: rows[ROWS_MAX]?.path ?? null, readMs: Date.now()};
 }
 
 /* A write into a folder that is listed changes nothing here, so a busy folder causes no scans. */
@@ -68,7 +83,7 @@ function keyRow({path, isFolder, revision, expiresMs}) {
                 "aria-current": String(!isFolder && path === openedKey()),
                 onclick: isFolder ? () => enter(path) : open,
             },
-            html("span", {class: "bytes clipped"}, name),
+            html("span", {class: "bytes clipped", title: name}, name),
             expiresMs && badge("warn", `expires in ${duration(expiresMs - performance.now())}`),
             !isFolder && html("small", {}, `revision ${count(revision)}`),
         ),
@@ -99,85 +114,112 @@ function showList() {
 
 // ---- following changes ----
 
-async function relist(signal) {
-    isOutdated = false;
-    page = await readPage(starts.at(-1), signal);
-    showList();
+function sayListed() {
+    const how = isWatching
+        ? "The list follows changes as they happen."
+        : `The list is read every ${duration(RELIST_MS_MAX)}.`;
+    say($("found"), "note", page.rows.length === 0 ? "There are no keys here." : how);
 }
 
-async function keepListed(signal) {
-    while (!signal.aborted) {
-        if (isOutdated) await relist(signal);
-        say(
-            $("found"),
-            "note",
-            page.rows.length === 0
-                ? "There are no keys here."
-                : "The list follows changes as they happen.",
-        );
-        await sleep(RELIST_MS);
+function sayFailure(error) {
+    if (error.isFinal) page = NO_PAGE;
+    const age = page.readMs === null ? "" : ` The list is that of ${clock(page.readMs)}.`;
+    if (error.code === "forbidden") say($("found"), "note", FORBIDDEN);
+    else say($("found"), "warn", explainRead(error) + age);
+}
+
+/* Reads the list until the signal aborts, or the node refuses for good. */
+async function keepListed(signal, onListed) {
+    for (let dueMs = 0; !signal.aborted; await sleep(RELIST_MS_MIN)) {
+        if (!isOutdated && performance.now() < dueMs) continue;
+        isOutdated = false;
+        try {
+            const limit = AbortSignal.any([signal, AbortSignal.timeout(LIST_MS_MAX)]);
+            page = await readPage(starts.at(-1), limit);
+            dueMs = performance.now() + RELIST_MS_MAX;
+            sayListed();
+            onListed();
+        } catch (error) {
+            if (signal.aborted) return;
+            dueMs = performance.now() + RETRY_MS;
+            sayFailure(error);
+            if (error.isFinal) return;
+        } finally {
+            showList();
+        }
     }
 }
 
-/* The list is read after the first line of the watch, so that no change falls between the two. */
-async function followOnce(signal) {
-    const lines = watch(`keys_only&prefix=${percentEncoded(prefix)}`, signal);
-    const firstLine = lines.next();
-    const isLate = await Promise.race([
-        firstLine.then(() => false),
-        sleep(RETRY_MS).then(() => true),
-    ]);
-    if (isLate) await relist(signal); // A proxy that buffers responses holds back the watch.
-    await firstLine;
-    isOutdated = true;
-    const readChanges = async () => {
-        for await (const events of lines) {
-            isOutdated ||= events.some(changesPage);
-            for (const event of events) noteChange(keyOf(event), event);
-        }
-    };
-    await Promise.all([keepListed(signal), readChanges()]);
-}
-
-async function follow(signal) {
-    while (!signal.aborted) {
-        const attempt = new AbortController();
+/* The list is read when the watch begins, so that no change falls between the two, and when it
+ * ends, to learn whether the node still serves the keys. */
+async function keepWatching(signal) {
+    const query = `keys_only&prefix=${percentEncoded(prefix)}`;
+    for (; !signal.aborted; await sleep(RETRY_MS)) {
         try {
-            await followOnce(AbortSignal.any([signal, attempt.signal]));
+            for await (const events of watch(query, signal)) {
+                isOutdated ||= !isWatching || events.some(changesPage);
+                isWatching = true;
+            }
         } catch (error) {
             if (signal.aborted) return;
-            if (error.code === "forbidden") return say($("found"), "note", FORBIDDEN);
-            say($("found"), "warn", `${explainRead(error)} The list may be out of date.`);
-            // An error without a code comes from a proxy, which may still pass scans.
-            if (error.status !== undefined && !error.code) await relist(signal).catch(() => {});
-        } finally {
-            attempt.abort();
+            isOutdated ||= isWatching;
+            isWatching = false;
+            if (error.code === "forbidden") return;
         }
-        await sleep(RETRY_MS);
     }
 }
 
 function restart() {
     following?.abort();
     following = new AbortController();
-    follow(following.signal);
+    const {signal} = following;
+    let watching = null;
+    isWatching = false;
+    say($("found"), "note", "Reading…");
+    showList();
+    keepListed(signal, () => (watching ??= keepWatching(signal)));
+}
+
+// ---- the place ----
+
+/* Puts the folder and the key into the URL. A hidden view leaves the URL to the visible one. */
+function recordPlace(method = "pushState") {
+    const encoded = raw => percentEncoded(raw).replaceAll("%2f", "/");
+    const key = openedKey() === undefined ? "" : `&key=${encoded(openedKey())}`;
+    const hash = `#keys?prefix=${encoded(prefix)}${key}`;
+    if (isNavigating || !location.hash.startsWith("#keys") || location.hash === hash) return;
+    history[method](null, "", hash);
 }
 
 function enter(path) {
     const hadFocus = $("key-list").contains(document.activeElement);
     prefix = path;
     starts = [""];
-    page = {rows: [], next: null};
-    $("browse").elements.prefix.value = textOf(path) ?? "";
-    say($("found"), "note", "Reading…");
-    showList();
+    page = NO_PAGE;
+    $("browse").elements.prefix.value = printable(path);
+    if (following !== null) restart();
     if (hadFocus) $("crumbs").lastElementChild.focus(); // The button of the folder is gone.
-    restart();
+    recordPlace();
+}
+
+/* Goes to the place that the query of the URL's fragment names. Without a query, or if the user
+ * keeps an unsaved text, the URL gets the present place. */
+export async function navigateKeys(query) {
+    if (query !== undefined) {
+        const parameter = name => new RegExp(`(?:^|&)${name}=([^&]*)`).exec(query)?.[1];
+        const key = percentDecoded(parameter("key") ?? "") || undefined;
+        const folder = percentDecoded(parameter("prefix") ?? "");
+        isNavigating = true;
+        if (folder !== prefix) enter(folder);
+        if (key !== openedKey()) await (key === undefined ? closeKey() : openKey(key));
+        isNavigating = false;
+    }
+    recordPlace("replaceState");
 }
 
 $("browse").onsubmit = event => {
     event.preventDefault();
-    enter(rawOfText(event.target.elements.prefix.value));
+    enter(rawOfPrintable(event.target.elements.prefix.value));
 };
 $("previous").onclick = () => {
     if (starts.length > 1) starts.pop();
@@ -187,17 +229,22 @@ $("next").onclick = () => {
     if (starts.at(-1) !== page.next) starts.push(page.next);
     restart();
 };
-$("new-key").onclick = () => newKey(textOf(prefix) ?? "");
-editor.addEventListener("open", showList);
+$("new-key").onclick = async () => {
+    if (await closeKey(prefix)) $("reader").elements.key.focus();
+};
+editor.addEventListener("open", () => {
+    showList();
+    recordPlace();
+});
 
 export function showKeys() {
     if (following === null) restart();
-    // A renewal is not an event of a watch, so a key that should have expired is read again.
-    isOutdated ||= page.rows.some(({expiresMs}) => expiresMs && expiresMs < performance.now());
     showList();
+    followKey();
 }
 
 export function hideKeys() {
     following?.abort();
     following = null;
+    leaveKey();
 }

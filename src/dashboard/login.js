@@ -1,17 +1,28 @@
 /* login.js - asks for an access token when the node needs one.
  *
- * The page is reloaded after signing in or out, so that it shows nothing of an earlier token.
+ * The page is reloaded after signing in or out, so that it shows nothing of an earlier token. Only
+ * an unsaved text prevents that, so that it outlasts a token that expires.
  */
 
 import {explainRead, forgetToken, request, session, storeToken, storedToken} from "./api.js";
-import {$, say} from "./dom.js";
+import {$, say, update} from "./dom.js";
+import {closeKey, hasUnsavedText} from "./opened.js";
 
 export const isSigningIn = () => !$("login").hidden;
 
+/* Names the token that the node has accepted. `caller` is that of /v1/status, or null. */
+export function showCaller(caller) {
+    update($("caller"), caller?.name && `Signed in as ${caller.name}`);
+}
+
+function setSigningIn(isOn) {
+    $("login").hidden = !isOn;
+    for (const id of ["views", "content", "caller", "sign-out"]) $(id).hidden = isOn;
+}
+
 function show() {
     if (isSigningIn()) return;
-    $("login").hidden = false;
-    for (const id of ["views", "content", "sign-out"]) $(id).hidden = true;
+    setSigningIn(true);
     $("token").focus();
     if (storedToken() === null) return;
     forgetToken();
@@ -39,17 +50,21 @@ $("sign-in").onsubmit = async event => {
     say($("refused"), "bad", ""); // A screen reader then also announces a repeated message.
     const reason = await tryToken($("token").value.trim());
     $("token").value = "";
-    if (reason === null) {
-        location.reload();
-    } else {
+    if (reason !== null) {
         say($("refused"), "bad", reason);
         $("token").focus();
+    } else if (hasUnsavedText()) {
+        setSigningIn(false);
+    } else {
+        location.reload();
     }
 };
 
 $("sign-out").hidden = storedToken() === null;
-$("sign-out").onclick = () => {
+$("sign-out").onclick = async () => {
+    if (!(await closeKey())) return;
     forgetToken();
+    history.replaceState(null, "", location.href.replace(/(#\w+)\?.*/, "$1")); // It names keys.
     location.reload();
 };
 

@@ -10,11 +10,17 @@ export const DATA_GROUP = 1;
 
 const REPORT_AGE_MS_MAX = 5000; // A node with an older report counts as unreachable.
 const SMALL_NODES_MAX = 16; // A larger cluster is summarised, and its nodes send brief reports.
+const GENESIS_INDEX = 1; // A group whose logs end here has never had a leader.
 const SKEW_MS_MIN = 250; // A smaller difference between two clocks may be the delay of the report.
 
 export const sum = values => values.reduce((total, value) => total + (value ?? 0), 0);
 export const majorityOf = count => Math.floor(count / 2) + 1;
 export const addressesOf = nodes => nodes.map(node => node.address);
+
+/* Returns the sum, or null unless all values are known. */
+export function wholeSum(values) {
+    return values.some(value => value === null || value === undefined) ? null : sum(values);
+}
 
 /* Returns the largest value that is known, or null. */
 export function largest(values) {
@@ -109,7 +115,8 @@ export function replicaOf(node, id) {
 }
 
 /* The state of a group is "led", "electing" (a majority is connected but has no leader yet) or
- * "lost". `tablet` and `shard` are the reference report's, and stand in if no replica reports. */
+ * "lost"; see also markForming(). `tablet` and `shard` are the reference report's, and stand in if
+ * no replica reports. */
 function describeGroup(id, nodes, tablet, shard, nonVoters) {
     const nodeAt = address => nodes.find(node => node.address === address);
     const replicas = nodes
@@ -146,18 +153,45 @@ function describeGroup(id, nodes, tablet, shard, nonVoters) {
         peers: witness?.peers ?? [],
         canLose: verdict?.can_lose,
         mustReturn: (!leader && verdict?.must_return) || [],
+        // Without the voters, the count includes every possible voter.
+        mustReturnCount: (verdict?.voters_known && verdict.must_return_count) || 1,
         refusesData: (witness?.space ?? "ok") !== "ok",
         intentAgeMs: largest(replicas.map(replica => replica.intent_age_ms)) ?? 0,
         replicas,
         shard: tablet?.shard,
-        keys: tablet ? tablet.keys : witness?.rows,
+        // After a crash, a replica applies the end of its log only when it has reached a leader.
+        keys: tablet ? tablet.keys : witness?.caught_up ? witness.rows : null,
         bytes: tablet ? tablet.bytes : witness?.map_used_bytes,
         reads: tablet?.reads_per_s,
         writes: tablet?.writes_per_s,
     };
 }
 
+/* Gives the state "forming" to the groups that wait for their first leader. A tablet without any
+ * report may as well be lost, so it counts only if the page has seen the cluster form. */
+function markForming(groups, epoch, previous) {
+    const isNew = ({replicas}) => replicas.every(replica => replica.last <= GENESIS_INDEX);
+    const isClusterNew = groups.length > 0 && isNew(groups[MEMBERS_GROUP]);
+    for (const group of groups.filter(each => each.state !== "led" && isNew(each) && !each.keys)) {
+        const before = previous?.groups.find(({id}) => id === group.id)?.state;
+        const isWitnessed = group.replicas.length > 0 || previous?.isFormed === false;
+        const isStillNew = before === undefined ? isWitnessed : before === "forming";
+        if (isClusterNew || (epoch === 0 && isStillNew)) group.state = "forming";
+    }
+}
+
 // ---- the cluster ----
+
+/* Returns "member" unless the page's node is being removed. It is then "leaving", "removed" if its
+ * groups or a newer placement no longer list it, or "isolated" if no member can confirm either. */
+function selfStateOf({address, member, report: {status, cluster}}, reporting) {
+    const own = cluster.members.find(({store_id: id}) => id === status.store_id);
+    if (own?.role !== "leaving") return "member";
+    const lists = ({voters, learners = [], outgoing = []}) =>
+        [...voters, ...learners, ...outgoing].includes(address);
+    if (member === undefined || !cluster.groups.some(lists)) return "removed";
+    return reporting.length > 1 ? "leaving" : "isolated";
+}
 
 /* Returns the report that describes the placement best: the newest one from the largest side. */
 function referenceOf(nodes) {
@@ -183,6 +217,25 @@ function isMoving(report, groups, previous) {
         report.shards.some(shard => shard.replicas_to_fill > 0) ||
         groups.some(group => group.learners.length + group.outgoing.length > 0)
     );
+}
+
+/* The nodes count only the replicas that are filled on nodes that are up, so `replicasLeft` adds
+ * the others. `replicasLeftMax` is the most that the page has seen during this move. */
+function describeMove(report, groups, previous) {
+    const {shards, waiting_for: obstacles} = report;
+    const replicasToFill = sum(shards.map(shard => shard.replicas_to_fill));
+    const replicasLeft =
+        replicasToFill +
+        sum(obstacles.filter(({reason}) => reason === "down").map(({replicas}) => replicas));
+    const move = {
+        isMoving: isMoving(report, groups, previous),
+        replicasToFill,
+        bytesToFill: sum(shards.map(shard => shard.bytes_to_fill)),
+        replicasLeft,
+        obstacles,
+    };
+    const earlierMax = previous?.replicasLeftMax ?? 0;
+    return {...move, replicasLeftMax: move.isMoving ? Math.max(earlierMax, replicasLeft) : 0};
 }
 
 /* Returns the zones in the order of their names. Nodes without a zone are under the name null. */
@@ -219,19 +272,24 @@ export function describeCluster(overview, previous) {
             isSharded && id !== MEMBERS_GROUP ? [] : nonVoters,
         ),
     );
+    markForming(groups, cluster.placement_epoch, previous);
     // The leader of group 0 knows of more faults, but its report has no members in a large cluster.
     const leader = reporting.find(node => node.address === groups[MEMBERS_GROUP]?.leader);
     const observed = leader?.report.cluster.members ?? cluster.members;
     for (const node of nodes) {
         node.fault = observed.find(({address}) => address === node.address)?.fault ?? null;
     }
+    const isForming = groups.some(group => group.state === "forming");
+    const self = nodes.find(node => node.isSelf);
     return {
         timeMs: overview.time_ms,
         nodes,
         reporting,
-        self: nodes.find(node => node.isSelf),
+        self,
+        selfState: selfStateOf(self, reporting),
         sides: sidesOf(reporting),
         isFormed,
+        isForming,
         isSharded,
         isLarge: cluster.members.length > SMALL_NODES_MAX,
         zones: zonesOf(nodes),
@@ -242,12 +300,9 @@ export function describeCluster(overview, previous) {
         groups,
         dataGroups: groups.filter(({id}) => id !== MEMBERS_GROUP),
         shards: cluster.shards,
-        canLose: isFormed ? Math.min(...groups.map(group => group.canLose)) : null,
+        canLose: isFormed && !isForming ? Math.min(...groups.map(group => group.canLose)) : null,
         epoch: cluster.placement_epoch,
-        isMoving: isMoving(cluster, groups, previous),
-        replicasToFill: sum(cluster.shards.map(shard => shard.replicas_to_fill)),
-        bytesToFill: sum(cluster.shards.map(shard => shard.bytes_to_fill)),
-        obstacles: cluster.waiting_for,
+        ...describeMove(cluster, groups, previous),
         replacement: (leader?.report.cluster ?? cluster).replacement ?? {},
     };
 }

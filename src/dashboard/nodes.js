@@ -2,7 +2,16 @@
 
 import {$, badge, classes, html, update} from "./dom.js";
 import {age, count, duration, latency, plural, size} from "./format.js";
-import {DATA_GROUP, addressesOf, hasSlowDisk, incomingOf, largest, replicaOf, sum} from "./model.js";
+import {
+    DATA_GROUP,
+    addressesOf,
+    hasSlowDisk,
+    incomingOf,
+    largest,
+    replicaOf,
+    sum,
+    wholeSum,
+} from "./model.js";
 
 const KINDS = ["bad", "warn", "busy", "good"];
 const LARGE_ROWS_MAX = 8; // The nodes of a large cluster that are listed unless all are wanted.
@@ -46,8 +55,9 @@ function roleOf(node, {isSharded, dataGroups}) {
     return stored.length === 0 ? shard : `${shard}, leads ${led.length} of ${stored.length}`;
 }
 
-function nodeRow(node, {cluster, nowMs}) {
-    const [kind, condition, explanation] = conditionOf(node, cluster);
+function nodeRow(node, {cluster, nowMs, isOld}) {
+    const last = conditionOf(node, cluster);
+    const [kind, condition, explanation] = isOld ? ["note", "unknown", `was: ${last[1]}`] : last;
     const {sample = {}} = node;
     const status = node.isReporting ? node.report.status : undefined;
     const figures = [
@@ -86,10 +96,6 @@ function nodeRow(node, {cluster, nowMs}) {
 function tiles({nodes, reporting, dataGroups, canLose, isFormed}) {
     const samples = reporting.map(node => node.sample).filter(Boolean);
     const total = name => (samples.length === 0 ? null : sum(samples.map(sample => sample[name])));
-    const stored = name =>
-        dataGroups.some(group => (group[name] ?? null) === null)
-            ? null
-            : sum(dataGroups.map(group => group[name]));
     const reachable = nodes.filter(node => !node.isUnreachable);
     return [
         ["Nodes reachable", isFormed ? `${reachable.length} of ${nodes.length}` : "–"],
@@ -97,11 +103,11 @@ function tiles({nodes, reporting, dataGroups, canLose, isFormed}) {
         ["Reads per second", count(total("reads"))],
         ["Writes per second", count(total("writes"))],
         ["Latency, p99", latency(largest(samples.map(sample => sample.p99_us)))],
-        ["Keys", count(isFormed ? stored("keys") : null)],
+        ["Keys", count(isFormed ? wholeSum(dataGroups.map(group => group.keys)) : null)],
     ];
 }
 
-function zoneRow({name, nodes}, {dataGroups}) {
+function zoneRow({name, nodes}, {cluster: {dataGroups}, isOld}) {
     const upCount = nodes.filter(node => node.isReporting).length;
     const values = field => nodes.map(node => node.sample?.[field]);
     const total = field => (upCount === 0 ? null : sum(values(field)));
@@ -113,11 +119,12 @@ function zoneRow({name, nodes}, {dataGroups}) {
         size(total("data_bytes")),
     ];
     const kind = upCount === nodes.length ? "good" : upCount === 0 ? "bad" : "warn";
+    const reach = `${upCount} of ${plural(nodes.length, "node")} reachable`;
     return html(
         "tr",
         {key: name},
         html("th", {scope: "row"}, name ?? "no zone"),
-        html("td", {}, badge(kind, `${upCount} of ${plural(nodes.length, "node")} reachable`)),
+        html("td", {}, isOld ? badge("note", `was: ${reach}`) : badge(kind, reach)),
         figures.map(figure => html("td", {class: "number"}, figure)),
     );
 }
@@ -138,7 +145,7 @@ export function showNodes(state) {
     $("zones-card").hidden = cluster.zones.every(zone => zone.name === null);
     update(
         $("zones"),
-        cluster.zones.map(zone => zoneRow(zone, cluster)),
+        cluster.zones.map(zone => zoneRow(zone, state)),
     );
     $("all-nodes-label").hidden = !cluster.isLarge;
     $("all-nodes").onchange = () => showNodes(state);
@@ -146,7 +153,12 @@ export function showNodes(state) {
     update(
         $("tiles"),
         tiles(cluster).map(([name, value]) =>
-            html("div", {class: "card"}, html("dt", {}, name), html("dd", {}, value)),
+            html(
+                "div",
+                {class: "card"},
+                html("dt", {}, name),
+                html("dd", {}, state.isOld ? ["– ", html("small", {}, `was ${value}`)] : value),
+            ),
         ),
     );
     update(

@@ -69,7 +69,8 @@ function describe(logs) {
             `It was never committed, and ${isDecided ? "will" : "may"} be replaced.`,
         );
     } else if (logs.length > 1 && logs.every(log => log.last === logs[0].last)) {
-        sentences.push(`All logs agree up to index ${count(logs[0].last)}.`);
+        const which = logs.every(log => log.isCurrent) ? "All logs" : "The last reported logs";
+        sentences.push(`${which} agree up to index ${count(logs[0].last)}.`);
     }
     const behind = logs.filter(
         log =>
@@ -78,8 +79,10 @@ function describe(logs) {
             log.last < leader.commit &&
             (!log.isCurrent || log.leader !== leader.node.address),
     );
-    if (behind.length > 0)
-        sentences.push(`Committed entries are missing on ${list(addressesOf(behind))}.`);
+    if (behind.length > 0) {
+        const verb = behind.every(log => log.isCurrent) ? "are" : "may be";
+        sentences.push(`Committed entries ${verb} missing on ${list(addressesOf(behind))}.`);
+    }
     return sentences.join(" ");
 }
 
@@ -237,21 +240,20 @@ function showTimeline(cluster, beginMs) {
     );
 }
 
-function showSlider({cluster}) {
+function showSlider({cluster, isOld, nowMs}) {
     const beginMs = history.beginningOf(cluster);
-    const label =
-        pastMs === null
-            ? clock(cluster.timeMs)
-            : `${clock(pastMs)}, ${duration(cluster.timeMs - pastMs)} ago`;
+    const isLive = pastMs === null && !isOld;
+    const timeMs = pastMs ?? cluster.timeMs;
+    const label = isLive ? clock(timeMs) : `${clock(timeMs)}, ${duration(nowMs - timeMs)} ago`;
     Object.assign($("slider"), {
         min: Math.floor(beginMs / 1000),
         max: Math.ceil(cluster.timeMs / 1000),
     });
     $("slider").value = pastMs === null ? $("slider").max : Math.round(pastMs / 1000);
-    $("slider").setAttribute("aria-valuetext", pastMs === null ? "Live" : clock(pastMs));
-    $("live").setAttribute("aria-pressed", pastMs === null);
+    $("slider").setAttribute("aria-valuetext", isLive ? "Live" : clock(timeMs));
+    $("live").setAttribute("aria-pressed", isLive);
     update($("timeline-begin"), clock(beginMs));
-    say($("shown-time"), pastMs === null ? "note" : "warn", label);
+    say($("shown-time"), isLive ? "note" : "warn", label);
     showTimeline(cluster, beginMs);
 }
 
@@ -292,7 +294,8 @@ async function moveLeadership(group, address) {
 /* Only a node with a replica of the group can ask for a transfer. */
 function showSuccessors(logs, group) {
     const canMove =
-        shown.isAdmin &&
+        shown.caller?.admin &&
+        !shown.isOld &&
         pastMs === null &&
         group.leader !== null &&
         replicaOf(shown.cluster.self, group.id) !== undefined;
@@ -328,18 +331,11 @@ function showGroups({cluster, group}) {
     if ($("group").value !== String(group)) $("group").value = group;
 }
 
-/* One election event can stand for many tablets, and then names none of them. */
-function showGroupEvents({id, voters}) {
-    const concerns = event =>
-        event.group === id ||
-        (event.group === null &&
-            id !== MEMBERS_GROUP &&
-            shown.elections.includes(event) &&
-            voters.includes(event.node));
-    const events = shown.events.filter(
-        event => concerns(event) && event.time_ms <= (pastMs ?? Infinity),
+function showGroupEvents({id}) {
+    const events = shown.events?.filter(
+        event => event.groups?.includes(id) && event.time_ms <= (pastMs ?? Infinity),
     );
-    listEvents($("group-events"), events.slice(-EVENTS_MAX), shown.nowMs);
+    listEvents($("group-events"), events?.slice(-EVENTS_MAX), shown.nowMs);
 }
 
 addEventListener("hashchange", () => {
@@ -356,6 +352,8 @@ export function showRaft(state) {
     const {cluster} = state;
     showGroups(state);
     const group = cluster.groups.find(({id}) => id === state.group);
+    for (const part of document.querySelectorAll(".of-group")) part.hidden = group === undefined;
+    if (!cluster.isFormed) return update($("raft-state"), "This node has no groups yet.");
     if (group === undefined) return update($("raft-state"), "The cluster has no such group.");
     if (pastMs !== null) pastMs = Math.max(pastMs, cluster.timeMs - history.HISTORY_MS);
     const logs =
@@ -365,7 +363,10 @@ export function showRaft(state) {
     const silent = group.voters.filter(address => address && !addressesOf(logs).includes(address));
     update(
         $("raft-state"),
-        pastMs !== null && [badge("warn", `At ${clock(pastMs)}`), " "],
+        (pastMs !== null || state.isOld) && [
+            badge("warn", `At ${clock(pastMs ?? cluster.timeMs)}`),
+            " ",
+        ],
         logs.length > 0 ? describe(logs) : "No replica has reported its log.",
         pastMs === null && silent.length > 0 && ` No log is known of ${list(silent)}.`,
     );

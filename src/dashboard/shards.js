@@ -2,15 +2,15 @@
 
 import {$, badge, classes, html, spoken, update} from "./dom.js";
 import {count, duration, list, plural, size} from "./format.js";
-import {incomingOf, largest, replicaOf, sum} from "./model.js";
+import {incomingOf, largest, replicaOf, sum, wholeSum} from "./model.js";
+import {describeObstacle} from "./summary.js";
 
 const ZONE_COLUMNS_MAX = 5;
-
-let replicasToFillMax = 0; // The progress bar begins at the most that the page has seen.
 
 function shardCondition(shard, groups, isMoving) {
     const having = state => groups.filter(group => group.state === state).length;
     if (having("lost") > 0) return ["bad", `${plural(having("lost"), "tablet")} without a quorum`];
+    if (having("forming") > 0) return ["busy", "forming"];
     if (groups.some(group => group.refusesData)) return ["bad", "refuses new data"];
     if (isMoving && !shard.settled) return ["busy", "tablets are moving"];
     if (having("electing") > 0)
@@ -34,7 +34,7 @@ function shardCards(cluster) {
     return [...new Set(texts)].map(text => {
         const shards = cluster.shards.filter((_, i) => conditions[i][1] === text);
         if (shards.length === 1) return shardCard(shards[0], cluster);
-        const total = name => sum(shards.map(shard => shard[name]));
+        const total = name => wholeSum(shards.map(shard => shard[name]));
         return html(
             "li",
             {key: text, class: "card"},
@@ -199,26 +199,46 @@ function showMap(cluster) {
     );
 }
 
-function showProgress({isMoving, replicasToFill, bytesToFill}) {
-    replicasToFillMax = isMoving ? Math.max(replicasToFillMax, replicasToFill) : 0;
-    $("moves").hidden = !isMoving;
-    $("moves-bar").value = replicasToFillMax === 0 ? 1 : 1 - replicasToFill / replicasToFillMax;
-    update(
-        $("moves-left"),
-        replicasToFill === 0
-            ? "All copies are complete; the old replicas leave."
-            : `${plural(replicasToFill, "replica")} (${size(bytesToFill)}) must still be copied.`,
-    );
+/* A node that has just failed is neither counted as up nor named as an obstacle. So the copies are
+ * known to be complete only while all nodes and leaders report. */
+function describeProgress({nodes, groups, obstacles, replicasToFill, bytesToFill}) {
+    const sentences = obstacles.map(describeObstacle);
+    if (replicasToFill > 0) {
+        const amount = `${plural(replicasToFill, "replica")} (${size(bytesToFill)})`;
+        sentences.push(`${amount} must still be copied.`);
+    }
+    if (sentences.length > 0) return {text: sentences.join(" ")};
+    const isComplete =
+        nodes.every(node => node.isReporting) &&
+        groups.every(group => group.state === "led" && group.learners.length === 0);
+    return isComplete
+        ? {isComplete, text: "All copies are complete; the old replicas leave."}
+        : {text: "The move has not finished, and no copy is known to be under way."};
 }
 
-function showTransactions({reporting, dataGroups}) {
+function showProgress(cluster) {
+    const {isMoving, replicasLeft, replicasLeftMax} = cluster;
+    const {isComplete, text} = describeProgress(cluster);
+    $("moves").hidden = !isMoving;
+    const bar = $("moves-bar");
+    if (isComplete) bar.value = 1;
+    else if (isMoving && replicasLeft > 0) bar.value = 1 - replicasLeft / replicasLeftMax;
+    else bar.removeAttribute("value");
+    update($("moves-left"), text);
+}
+
+function showTransactions({nodes, reporting, dataGroups}) {
     const total = name => sum(reporting.map(node => node.report.status.cross_tablet?.[name]));
     const ageMs = largest(dataGroups.map(group => group.intentAgeMs));
+    const isKnown = dataGroups.every(group => group.replicas.length > 0);
     update(
         $("cross-tablet"),
-        `Since the nodes started: ${plural(total("transactions"), "transaction")} across tablets, `,
+        `Since the ${reporting.length < nodes.length ? "reachable " : ""}nodes started: `,
+        `${plural(total("transactions"), "transaction")} across tablets, `,
         `${plural(total("conflicts"), "conflict")}. `,
-        ageMs > 0 ? `The oldest intent is ${duration(ageMs)} old.` : "No intent holds locks.",
+        ageMs > 0
+            ? `The oldest intent is ${duration(ageMs)} old.`
+            : isKnown && "No intent holds locks.",
     );
 }
 

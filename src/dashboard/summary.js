@@ -180,12 +180,13 @@ function checkReplacement({nodes, replacement}) {
     ];
 }
 
+export function describeObstacle({address, reason, replicas, missing_bytes: missing}) {
+    const cause = reason === "down" ? "is down" : `lacks ${size(missing)} of free space`;
+    return `${plural(replicas, "replica")} cannot move to ${address}, which ${cause}.`;
+}
+
 function checkMoves(cluster) {
-    const waits = cluster.obstacles.map(({address, reason, replicas, missing_bytes: missing}) => [
-        "warn",
-        `${plural(replicas, "replica")} cannot move to ${address}, which ` +
-            (reason === "down" ? "is down." : `lacks ${size(missing)} of free space.`),
-    ]);
+    const waits = cluster.obstacles.map(obstacle => ["warn", describeObstacle(obstacle)]);
     if (!cluster.isMoving) return waits;
     return [
         ...waits,
@@ -236,7 +237,15 @@ function describeLimit({isSharded, canLose, groups, shards}, isTroubled) {
 
 function describeMustReturn({groups}) {
     const names = [...new Set(groups.flatMap(group => group.mustReturn))];
-    return names.length > 0 && ["note", `Nodes that must return with their data: ${list(names)}.`];
+    const needed = Math.max(...groups.map(group => group.mustReturnCount));
+    const neededAlone = groups.flatMap(({mustReturn, mustReturnCount}) =>
+        mustReturnCount >= mustReturn.length ? mustReturn : [],
+    );
+    const data = needed === 1 ? "its data" : "their data";
+    const words = names.every(name => neededAlone.includes(name))
+        ? "Nodes that must return with their data"
+        : `At least ${needed} of these nodes must return with ${data}`;
+    return names.length > 0 && ["note", `${words}: ${list(names)}.`];
 }
 
 function describeRecovery({isSharded, groups, dataGroups}) {
@@ -287,11 +296,24 @@ function describeElection(cluster, elections) {
     return isRecent && isSettled && ["note", `At ${clock(last.time_ms)}, ${last.text}`];
 }
 
-function collectFindings(cluster, elections) {
+function describeForming(cluster) {
     if (!cluster.isFormed) {
         const {waits_for: waitsFor} = cluster.self.report.status;
-        return [["warn", `This node has no cluster yet${waitsFor ? `: ${waitsFor}` : "."}`]];
+        return [
+            ["warn", "Forming or joining a cluster."],
+            ["note", `This node has no cluster yet${waitsFor ? `: ${waitsFor}` : ""}.`],
+        ];
     }
+    const headline =
+        cluster.epoch === 0
+            ? "Forming: the nodes are connecting, and electing their first leaders."
+            : "Joining: this node has not heard from a leader yet.";
+    return [["warn", headline], ...checkReach(cluster).filter(Boolean)];
+}
+
+function collectFindings(cluster, elections) {
+    const isLost = cluster.groups.some(group => group.state === "lost");
+    if (!cluster.isFormed || (cluster.isForming && !isLost)) return describeForming(cluster);
     const findings = [
         checkQuorum,
         checkSpace,
@@ -310,6 +332,7 @@ function collectFindings(cluster, elections) {
     if (!isTroubled()) findings.push(...checkReadiness(cluster));
     findings.push(
         describeTolerance(cluster, isTroubled()),
+        cluster.selfState === "leaving" && ["note", "The node of this page is being removed."],
         describeLimit(cluster, isTroubled()),
         describeMustReturn(cluster),
         describeRecovery(cluster),
@@ -333,14 +356,8 @@ function show([[kind, headline], ...details]) {
     document.title = `${mark}Trilith`;
 }
 
-export function showSummary({cluster, elections, failure, nowMs}) {
-    if (failure === null) return show(collectFindings(cluster, elections));
-    const age =
-        cluster &&
-        `The page shows what it reported ${duration(nowMs - cluster.timeMs)} ago,` +
-            " and continues when it responds again.";
-    show([
-        ["bad", failure],
-        ["note", age ?? ""],
-    ]);
+export function showSummary({cluster, elections, failure, isOld}) {
+    if (failure !== null) show([failure]);
+    else if (cluster === null || isOld) show([["note", "Asking this node…"]]);
+    else show(collectFindings(cluster, elections));
 }

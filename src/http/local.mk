@@ -143,10 +143,11 @@ CLEANFILES += src/http/etcd/etcd.pb-c.c src/http/etcd/etcd.pb-c.h
 # The dashboard is part of the program. Each file becomes a plain and a compressed array, and an element of
 # ui_files[]. gzip -n stores no time, so the result is reproducible.
 ui_files = src/dashboard/index.html src/dashboard/style.css src/dashboard/icon.svg src/dashboard/api.js \
-    src/dashboard/app.js src/dashboard/bytes.js src/dashboard/charts.js src/dashboard/curl.js \
-    src/dashboard/dom.js src/dashboard/editor.js src/dashboard/entries.js src/dashboard/events.js \
-    src/dashboard/faults.js src/dashboard/format.js src/dashboard/history.js src/dashboard/keys.js \
-    src/dashboard/login.js src/dashboard/logs.js src/dashboard/model.js src/dashboard/nodes.js \
+    src/dashboard/app.js src/dashboard/bytes.js src/dashboard/charts.js src/dashboard/contact.js \
+    src/dashboard/curl.js src/dashboard/dom.js src/dashboard/editor.js src/dashboard/entries.js \
+    src/dashboard/events.js src/dashboard/faults.js src/dashboard/format.js src/dashboard/history.js \
+    src/dashboard/keys.js src/dashboard/login.js src/dashboard/logs.js src/dashboard/model.js \
+    src/dashboard/nodes.js src/dashboard/opened.js \
     src/dashboard/raft.js src/dashboard/shards.js src/dashboard/summary.js
 src/http/ui_files.inc: $(ui_files) $(CHART_JS_DIR)/chart.min.js src/http/local.mk
 	$(AM_V_GEN)$(MKDIR_P) $(@D) && { \

@@ -8,31 +8,35 @@ remain text. A secured node asks for a token, and shows what the token may see. 
 origin can neither change nor read anything.
 """
 
-import contextlib
 import gzip
 import http.server
 import json
 import os
 import re
 import subprocess
-import threading
-import time
 from urllib.parse import quote
 
 import pytest
 
-from lib.browser import DESKTOP, ENTER, HOME, PHONE, Browser, fetch_axe
+from lib.browser import ENTER, HOME
 from lib.cluster import Cluster, program, run_trilith, wait_for
-from lib.needs import obstacle, succeeds
+from lib.dashboard import (
+    NO_CONNECTION,
+    NODE_OPTIONS,
+    RECORD_SUMMARIES,
+    Dashboard,
+    add_token,
+    enter_token,
+    read_key,
+    serving,
+    sign_in,
+)
+from lib.needs import succeeds
 from lib.server_process import KILLED
 
 pytestmark = [pytest.mark.needs("browser", "curl"), pytest.mark.slow]
 
-# The long election timeout lets a write reach an isolated leader before it steps down, even on a
-# busy machine.
-NODE_OPTIONS = ["--enable-fault-injection", "--election-timeout", "1s", "--request-timeout", "3s"]
 MARKUP = "<img src=x onerror=alert(1)>"
-NO_CONNECTION = "net::ERR_"
 # The content types and bodies of stored values that a browser could execute or display.
 VALUES = {
     "script": ("text/javascript", "window.stolen = 'granite';"),
@@ -69,85 +73,15 @@ document.body.innerHTML =
 document.forms[0].action = url;
 document.forms[0].submit();
 """
-# This JavaScript returns the page's accessibility violations. The dark scheme differs only in
-# color, so only the color rules apply to it.
-AXE = """
-const options = {resultTypes: ["violations"]};
-if (arguments[0] === "dark") options.runOnly = ["color-contrast", "link-in-text-block"];
-return axe.run(options).then(({violations}) =>
-    violations.map(({id, nodes}) => [id, nodes[0].html, nodes[0].failureSummary]));
-"""
-# This JavaScript records in window.summaries each health summary that the dashboard shows.
-RECORD_SUMMARIES = """
-const summary = document.getElementById("summary"), moves = document.getElementById("moves-bar");
-window.summaries = [];
-const record = () =>
-    summaries.push([summary.className, summary.innerText, moves.checkVisibility()]);
-new MutationObserver(record)
-    .observe(summary, {subtree: true, childList: true, characterData: true});
-"""
 
 
 class Settings:
     pictures = ""  # a directory for screenshots of each state
 
 
-class Dashboard(Browser):
-    def __init__(self, axe, pictures):
-        self.axe, self.pictures = axe, pictures
-
-    def visit(self, url):
-        self.open("about:blank")
-        self.console_errors()
-        self.open(url)
-
-    def wait_summary(self, kind, *parts):
-        self.wait(f"#summary.{kind}", *parts)
-
-    def wait_healthy(self):
-        self.wait_summary("good", "All nodes are up")
-
-    def inspect(self, name, failures=()):
-        """Checks the current page for console errors, accessibility and layout. `failures` has
-        patterns for requests that are expected to fail."""
-        if self.axe and not self.run("return 'axe' in window"):
-            self.run(self.axe)
-        for scheme in ("dark", "light"):
-            self.set_scheme(scheme)
-            violations = self.run(AXE, scheme) if self.axe else []
-            assert not violations, f"{name}, {scheme}: {violations}"
-            self.save(f"{name}-{scheme}")
-        self.resize(*PHONE)
-        self.save(f"{name}-phone")
-        wait_for(
-            lambda: self.run("return document.documentElement.scrollWidth <= innerWidth"),
-            5,
-            f"{name} to fit a phone",
-        )
-        self.resize(*DESKTOP)
-        errors = [
-            error
-            for error in self.console_errors()
-            if error["source"] != "network"
-            or not any(re.search(f, error["message"]) for f in failures)
-        ]
-        assert not errors, f"{name}: {errors}"
-
-    def save(self, name):
-        if self.pictures:
-            # The dashboard resizes its charts and columns only at its next refresh.
-            time.sleep(1.2)
-            self.save_screenshot(os.path.join(self.pictures, name + ".png"))
-
-    def press(self, selector):
-        """Clicks an element when it is shown and enabled."""
-        self.wait(selector + ":enabled")
-        self.click(selector)
-
-
 @pytest.fixture(scope="module")
 def browser(settings):
-    with Dashboard(None if obstacle("npm") else fetch_axe(), settings.pictures) as browser:
+    with Dashboard(settings.pictures) as browser:
         yield browser
 
 
@@ -358,11 +292,6 @@ def test_a_large_cluster_is_summarized_with_its_zones_and_backups(browser, new_c
     browser.wait_count("#logs tbody tr", 7)
 
 
-def read_key(browser, key, result):
-    browser.type("[name=key]", key + ENTER)
-    browser.wait("#result", result)
-
-
 def test_the_page_reloads_when_the_cluster_is_replaced(browser, new_cluster):
     """Checks that the dashboard discards the revisions it has seen when a new cluster replaces the
     old cluster at the same address."""
@@ -384,17 +313,6 @@ def test_the_page_reloads_when_the_cluster_is_replaced(browser, new_cluster):
 
 
 # ---- attacks from pages of other origins ----
-
-
-@contextlib.contextmanager
-def serving(handler):
-    """Yields a running HTTP server."""
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        try:
-            yield server
-        finally:
-            server.shutdown()
 
 
 class HostileSite(http.server.BaseHTTPRequestHandler):
@@ -457,24 +375,6 @@ def check_rebinding(browser, node, scheme, status):
 
 
 # ---- signing in with access tokens ----
-
-
-def add_token(node, name, **rights):
-    response = node.request("POST", "/v1/tokens", json.dumps({"name": name, **rights}))
-    assert response.status == 201
-    return response.json()["token"]
-
-
-def enter_token(browser, token):
-    browser.wait("#login", "Sign in")
-    assert browser.run("return document.activeElement.type") == "password"
-    browser.type("#token", token + ENTER)
-
-
-def sign_in(browser, token):
-    enter_token(browser, token)
-    browser.wait_healthy()
-    assert not browser.text("#login") and not browser.text("#open")
 
 
 def run_copied(browser, button, **environment):
@@ -783,7 +683,7 @@ def test_the_page_survives_a_restart_of_its_node(browser, cluster):
     browser.show("keys")
     browser.wait("#found", "follows changes")
     own.kill()
-    browser.wait_summary("bad", "This node does not respond.", "what it reported")
+    browser.wait_summary("bad", "This node does not respond.")
     browser.inspect("own-node-down", [NO_CONNECTION])
     own.start()
     browser.wait_healthy()
@@ -872,6 +772,9 @@ def test_the_editor_detects_a_concurrent_write(browser, node):
     browser.click("#yes")
     browser.wait("#result", "Deleted")
     assert node.get("stones/stone").status == 404
+    browser.wait("#result", "does not exist")
+    browser.click("#new-key")
+    browser.inspect("deleted", ["404"])
 
 
 def test_hostile_keys_remain_text(browser, node):

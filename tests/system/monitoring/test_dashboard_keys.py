@@ -206,7 +206,7 @@ def test_unsaved_text_is_dropped_only_on_request(browser, node):
 def test_unsaved_text_is_neither_lost_nor_written_in_another_cluster(browser, new_cluster):
     cluster = new_cluster(1)
     node = cluster.nodes[0]
-    assert node.put("stone", "granite").status == 201
+    revision = node.put("stone", "granite").revision
     open_keys(browser, node)
     read_key(browser, "stone", "7 bytes")
     browser.type("textarea", "unsaved")
@@ -214,7 +214,7 @@ def test_unsaved_text_is_neither_lost_nor_written_in_another_cluster(browser, ne
     node.empty()
     node.start()
     cluster.wait_ready()
-    assert node.put("stone", "chalk").revision == 1
+    assert node.put("stone", "chalk").revision == revision
     browser.wait_summary("bad", "This node now belongs to another cluster.")
     browser.click("#write")
     browser.wait("#result", "Nothing was written")

@@ -211,15 +211,14 @@ def test_a_cluster_without_a_first_leader_is_forming(browser, new_cluster):
     the killed nodes stand for those that have not connected yet."""
     cluster = new_cluster(6, ["--shards", "2"], start=False)
     own, *others = cluster.nodes
-    own.start(["--election-timeout", "60s"])
+    own.start(["--election-timeout", "5s"])
     wait_for(lambda: "event=listening" in own.log_text(), 20, "the node", own)
     browser.visit(f"http://{own.address}/ui/#shards")
     browser.wait_summary("warn", "This node has no cluster yet")
     browser.run(RECORD_SUMMARIES)
     for node in others:
-        node.start(["--election-timeout", "60s"])
-    for node in others:
-        wait_for(lambda: "event=cluster_joined" in node.log_text(), 20, "the genesis", node)
+        node.start(["--election-timeout", "5s"])
+    wait_for(lambda: own.request("GET", "/v1/cluster").json()["groups"], 20, "the genesis", own)
     for node in others:
         node.kill()
     browser.wait_summary("warn", "Forming: ", "5 of 6 nodes are unreachable")
