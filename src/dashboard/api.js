@@ -49,8 +49,10 @@ export function keyPath(key, query = "") {
     return query === "" ? path : `${path}${isPlain ? "?" : "&"}${query}`;
 }
 
-/* Takes the options of fetch(), `token`, and `isBackground` for a read that no action of the user
- * has caused. Throws a Refusal unless the request succeeds. */
+/** `isBackground` marks a read that no action of the user has caused. Throws a Refusal unless the
+ * request succeeds.
+ * @type {(path: string, options?: RequestInit & {token?: string, isBackground?: boolean}) =>
+ *     Promise<Response>} */
 export async function request(path, {token = storedToken(), isBackground, ...options} = {}) {
     const headers = {
         ...options.headers,

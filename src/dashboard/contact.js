@@ -5,13 +5,22 @@ import {duration, moment} from "./format.js";
 
 const LINKS_MAX = 8;
 
-/* A proxy's scheme says nothing about that of the nodes. */
+/**
+ * The parts of the results of model.js, and of the state of app.js, that this module uses.
+ * @typedef {{address: string, report: any, reportedMs: ?number}} Member
+ * @typedef {{nodes: Member[], self: Member, timeMs: number}} Cluster
+ * @typedef {{cluster: Cluster, members: ?Cluster, failure: ?string[]}} Contact
+ */
+
+/** A proxy's scheme says nothing about that of the nodes.
+ * @type {(node: Member) => string} */
 function schemeOf({address, report}) {
     if (location.host === address) return location.protocol;
     return report.status.security.open ? "http:" : "https:";
 }
 
-/* Returns links to the same view on the members that are most likely to respond. */
+/** Returns links to the same view on the members that are most likely to respond.
+ * @type {(cluster: Cluster) => (string | Element)[][]} */
 function linksOf({nodes, self}) {
     return nodes
         .filter(node => node !== self)
@@ -23,6 +32,7 @@ function linksOf({nodes, self}) {
         ]);
 }
 
+/** @type {(state: Contact & {isOld: boolean, nowMs: number}) => void} */
 export function showContact({cluster, members, failure, isOld, nowMs}) {
     document.body.classList.toggle("stale", isOld);
     $("old").hidden = !isOld;

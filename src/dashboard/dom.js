@@ -6,6 +6,7 @@
 
 const SVG_NAMESPACE = "http://www.w3.org/2000/svg";
 
+/** @type {(id: string) => any} */
 export const $ = id => document.getElementById(id);
 
 const isAbsent = value => value === null || value === undefined || value === false;

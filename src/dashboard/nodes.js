@@ -107,6 +107,8 @@ function tiles({nodes, reporting, dataGroups, canLose, isFormed}) {
     ];
 }
 
+const markedOld = value => (value === "–" ? value : ["– ", html("small", {}, `was ${value}`)]);
+
 function zoneRow({name, nodes}, {cluster: {dataGroups}, isOld}) {
     const upCount = nodes.filter(node => node.isReporting).length;
     const values = field => nodes.map(node => node.sample?.[field]);
@@ -157,7 +159,7 @@ export function showNodes(state) {
                 "div",
                 {class: "card"},
                 html("dt", {}, name),
-                html("dd", {}, state.isOld ? ["– ", html("small", {}, `was ${value}`)] : value),
+                html("dd", {}, state.isOld ? markedOld(value) : value),
             ),
         ),
     );

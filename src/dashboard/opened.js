@@ -21,8 +21,21 @@ export const editor = new EventTarget();
 
 const keyField = $("reader").elements.key;
 
-/* Returns a state of a key. `raw` is its value, which is binary if a text field would change its
- * bytes. `lineEnd` is the line end of the value, because a text field changes it to "\n". */
+/**
+ * @typedef {object} State A key at one revision.
+ * @property {string} key
+ * @property {number} revision
+ * @property {string} raw The value.
+ * @property {boolean} isBinary True if a text field would change the bytes of the value.
+ * @property {string} lineEnd The line end of the value, which a text field changes to "\n".
+ * @property {?string} lease
+ *
+ * @typedef {{lease: ?string, ttl: ?string}} Expiry
+ * @typedef {Expiry & {state: ?State, type?: ?string}} Found The state is null if it is unchanged.
+ * @typedef {"named" | "unread" | "read"} Stage A key is only named until it is opened.
+ */
+
+/** @type {(key: string, revision: number, raw: string, lease: ?string) => State} */
 export function stateOf(key, revision, raw, lease) {
     const text = textOf(raw);
     const lineEnd = text?.includes("\r\n") ? "\r\n" : "\n";
@@ -30,18 +43,24 @@ export function stateOf(key, revision, raw, lease) {
     return {key, revision, raw, isBinary, lineEnd, lease};
 }
 
+/** @type {(key: string) => State} */
 export const absent = key => stateOf(key, ABSENT, "", null);
 
 let known = absent(""); // The state to which the fields belong.
-let stage = "named"; // "named" until the key is opened, then "unread" or "read".
-let doubt = null; // A sentence that says why `known` may be out of date, or null.
-let outcome = null; // The result of the user's last action, as {kind, text, isUnknown}, or null.
-let theirRevision = null; // The revision that conflicts with the user's text, or null.
+/** @type {Stage} */
+let stage = "named";
+/** @type {?string} A sentence that says why `known` may be out of date. */
+let doubt = null;
+/** @type {?{kind: string, text: string, isUnknown: boolean}} The result of the last action. */
+let outcome = null;
+/** @type {?number} The revision that conflicts with the user's text. */
+let theirRevision = null;
+/** @type {?object} The identity of the read whose result is awaited. */
+let lastRead = null;
 let isEdited = false;
 let isTtlEdited = false;
 let isChanging = false;
 let isRefused = false; // True if repeating the last read would not help.
-let lastRead = null; // The identity of the read whose result is awaited, or null.
 
 export const knownState = () => known;
 export const openedKey = () => (stage === "named" ? undefined : known.key);
@@ -86,12 +105,14 @@ function show() {
     $("delete").disabled = $("download").disabled = known.revision === ABSENT;
 }
 
-/* Shows the result of an action. */
+/** Shows the result of an action.
+ * @type {(kind: string, text: string, isUnknown?: boolean) => void} */
 export function report(kind, text, isUnknown = false) {
     outcome = {kind, text, isUnknown};
     show();
 }
 
+/** @type {(state: State, type?: ?string) => void} */
 function fill(state, type) {
     const {raw, isBinary} = state;
     if (state.revision !== known.revision) $("command").hidden = true;
@@ -106,16 +127,18 @@ function fill(state, type) {
     if (state.revision === ABSENT) fields.ttl.value = "";
 }
 
-/* An expiry changes without a new revision. It is taken from each response, unless the user has
- * chosen one. */
+/** An expiry changes without a new revision. It is taken from each response, unless the user has
+ * chosen one.
+ * @type {(expiry: Expiry) => void} */
 function fillExpiry({lease, ttl}) {
     known = {...known, lease};
-    if (!isTtlEdited) fields.ttl.value = ttl === null || lease !== null ? "" : Math.max(1, ttl);
+    if (!isTtlEdited) fields.ttl.value = ttl === null || lease !== null ? "" : Math.max(1, +ttl);
 }
 
 // ---- reading ----
 
-/* A proxy that compresses responses turns the tag "7" into W/"7" or "7-gzip". */
+/** A proxy that compresses responses turns the tag "7" into W/"7" or "7-gzip".
+ * @type {(response: Response) => number} */
 function revisionOf(response) {
     const digits = /^(?:W\/)?"(\d+)/.exec(response.headers.get("ETag") ?? "")?.[1];
     if (digits === undefined) {
@@ -124,9 +147,10 @@ function revisionOf(response) {
     return Number(digits);
 }
 
-/* Resolves to {state, type, lease, ttl}. The state is null if the key still has `revision`. */
+/** Reads a key, but its value only if its revision differs from `revision`.
+ * @type {(key: string, revision: number, options?: object) => Promise<Found>} */
 async function fetchKey(key, revision, options) {
-    const headers = revision === ABSENT ? {} : {"If-None-Match": `"${revision}"`};
+    const headers = revision === ABSENT ? undefined : {"If-None-Match": `"${revision}"`};
     let response;
     try {
         response = await request(keyPath(key), {...options, headers});
@@ -145,6 +169,7 @@ async function fetchKey(key, revision, options) {
 const isWorking = () =>
     isEdited || (known.revision !== ABSENT && document.activeElement === fields.value);
 
+/** @type {(found: Found) => void} */
 function accept({state, type, lease, ttl}) {
     const isOther = state !== null && state.revision !== known.revision;
     if (state !== null) {
@@ -200,6 +225,7 @@ async function mayDiscard() {
     return !isEdited || confirmed("Discard your unsaved changes to the key?", "Discard");
 }
 
+/** @type {(state: State, newStage: Stage) => void} */
 function choose(state, newStage) {
     known = state;
     stage = newStage;
@@ -211,18 +237,21 @@ function choose(state, newStage) {
     editor.dispatchEvent(new Event("open"));
 }
 
+/** @type {(key: string, newStage: Stage) => void} */
 function clear(key, newStage) {
     fill(absent(key));
     keyField.value = printable(key);
     choose(known, newStage);
 }
 
-/* Opens a key without asking. */
+/** Opens a key without asking.
+ * @type {(key: string) => void} */
 export function discardAndOpen(key) {
     clear(key, "unread");
     read();
 }
 
+/** @type {(key: string) => Promise<void>} */
 export async function openKey(key) {
     if (await mayDiscard()) discardAndOpen(key);
 }
@@ -245,8 +274,9 @@ keyField.oninput = () => {
 
 // ---- changing ----
 
-/* Resolves to the state with the lease that the key has now, and puts its TTL into the field. The
- * condition of a write does not protect the expiry. */
+/** Resolves to the state with the lease that the key has now, and puts its TTL into the field. The
+ * condition of a write does not protect the expiry.
+ * @type {(state: State) => Promise<State>} */
 export async function withPresentExpiry(state) {
     if (isTtlEdited || state.revision === ABSENT) return state;
     const found = await fetchKey(state.key, state.revision);
@@ -254,8 +284,9 @@ export async function withPresentExpiry(state) {
     return {...state, lease: found.lease};
 }
 
-/* Runs an action that may change the key, and then reads the key. The action resolves to the state
- * that it has produced, or to undefined. */
+/** Runs an action that may change the key, and then reads the key. The action resolves to the state
+ * that it has produced, or to undefined.
+ * @type {(action: () => Promise<State | undefined>) => Promise<void>} */
 export async function change(action) {
     if (isChanging) return;
     const {key, revision} = known;
@@ -275,11 +306,11 @@ export async function change(action) {
     if (stage !== "named") await read();
 }
 
-$("editor").oninput = ({target}) => {
+$("editor").oninput = (/** @type {Event} */ {target}) => {
     isEdited = true;
     isTtlEdited ||= target === fields.ttl;
 };
-$("reader").onsubmit = event => {
+$("reader").onsubmit = (/** @type {Event} */ event) => {
     event.preventDefault();
     openKey(known.key);
 };

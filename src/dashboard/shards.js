@@ -7,12 +7,13 @@ import {describeObstacle} from "./summary.js";
 
 const ZONE_COLUMNS_MAX = 5;
 
-function shardCondition(shard, groups, isMoving) {
+function shardCondition(shard, groups, {isMoving, isBlocked}) {
     const having = state => groups.filter(group => group.state === state).length;
     if (having("lost") > 0) return ["bad", `${plural(having("lost"), "tablet")} without a quorum`];
     if (having("forming") > 0) return ["busy", "forming"];
     if (groups.some(group => group.refusesData)) return ["bad", "refuses new data"];
-    if (isMoving && !shard.settled) return ["busy", "tablets are moving"];
+    if (isMoving && !shard.settled)
+        return isBlocked ? ["warn", "a move waits"] : ["busy", "tablets are moving"];
     if (having("electing") > 0)
         return ["warn", `${plural(having("electing"), "tablet")} without a leader`];
     const canLose = Math.min(...groups.map(group => group.canLose));
@@ -26,7 +27,7 @@ const groupsOf = (shard, {dataGroups}) => dataGroups.filter(({id}) => shard.tabl
 /* A large cluster has one card for all shards in the same condition, the worst first. */
 function shardCards(cluster) {
     if (!cluster.isLarge) return cluster.shards.map(shard => shardCard(shard, cluster));
-    const conditionOf = shard => shardCondition(shard, groupsOf(shard, cluster), cluster.isMoving);
+    const conditionOf = shard => shardCondition(shard, groupsOf(shard, cluster), cluster);
     const conditions = cluster.shards.map(conditionOf);
     const texts = ["bad", "warn", "busy", "good"].flatMap(wanted =>
         conditions.filter(([kind]) => kind === wanted).map(([, text]) => text),
@@ -51,7 +52,6 @@ function shardCards(cluster) {
 }
 
 function shardCard(shard, cluster) {
-    const {isMoving} = cluster;
     const groups = groupsOf(shard, cluster);
     return html(
         "li",
@@ -60,7 +60,7 @@ function shardCard(shard, cluster) {
             "header",
             {},
             html("h3", {}, `Shard ${shard.id}`),
-            badge(...shardCondition(shard, groups, isMoving)),
+            badge(...shardCondition(shard, groups, cluster)),
         ),
         html(
             "p",

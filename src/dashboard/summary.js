@@ -187,7 +187,7 @@ export function describeObstacle({address, reason, replicas, missing_bytes: miss
 
 function checkMoves(cluster) {
     const waits = cluster.obstacles.map(obstacle => ["warn", describeObstacle(obstacle)]);
-    if (!cluster.isMoving) return waits;
+    if (!cluster.isMoving || cluster.isBlocked) return waits;
     return [
         ...waits,
         [

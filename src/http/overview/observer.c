@@ -130,7 +130,7 @@ struct observer {
      * placement changes, which must not be recorded. */
     bool was_ready;
     struct node_status node;                     /* the node's status at the previous check */
-    enum liveness liveness[CLUSTER_MEMBERS_MAX]; /* of each member of `node` */
+    enum liveness liveness[CLUSTER_MEMBERS_MAX]; /* the liveness of each member of `node` */
     struct seen_replica replicas[NODE_GROUPS_MAX];
     uint64_t wanted[TABLETS_COUNT]; /* a checksum of each tablet's intended replicas */
     bool is_moving;

@@ -82,7 +82,7 @@ def warns_before_unload(browser):
     return not browser.run("return dispatchEvent(new Event('beforeunload', {cancelable: true}))")
 
 
-def answer_dialog(browser, button):
+def close_dialog(browser, button):
     browser.wait("#question", "Discard your unsaved changes")
     browser.click(f"#dialog button[value='{button}']")
 
@@ -167,7 +167,7 @@ def test_a_forbidden_key_has_empty_fields_and_the_token_is_named(browser, new_cl
 
     browser.type("textarea", "[2]")
     browser.click("#sign-out")
-    answer_dialog(browser, "yes")
+    close_dialog(browser, "yes")
     browser.wait("#login", "Sign in")
     assert browser.run("return location.hash") == "#keys?prefix="
 
@@ -191,14 +191,14 @@ def test_unsaved_text_is_dropped_only_on_request(browser, node):
         lambda: browser.run("location.hash = '#keys?prefix=draft/&key=draft/two'"),
     ):
         attempt()
-        answer_dialog(browser, "")
+        close_dialog(browser, "")
         wait_for(lambda: browser.run("return location.href") == url, 20, "the URL of the key")
         assert (browser.value("[name=key]"), browser.value("textarea")) == ("draft/one", "unsaved")
     browser.show("overview")
     browser.show("keys")
     assert browser.value("textarea") == "unsaved"
     browser.click("#key-list li:last-child .key")
-    answer_dialog(browser, "yes")
+    close_dialog(browser, "yes")
     wait_value(browser, "two")
     assert not warns_before_unload(browser)
 
@@ -263,7 +263,7 @@ def test_similar_keys_look_different_and_can_be_typed(browser, node):
     assert len({" ".join(text.split()) for text in shown}) == len(names), shown
     assert [text for text in shown if not text.isascii()] == ["\u00e9"]
     assert {"a b", "a\\b", r"a b\x20"} <= set(shown)
-    for name, text in zip(sorted(names, key=str.encode), shown):
+    for name, text in zip(sorted(names, key=str.encode), shown, strict=True):
         browser.type("[name=key]", f"like/{text}{ENTER}")
         wait_value(browser, str(names.index(name)))
 

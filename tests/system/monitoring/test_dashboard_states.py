@@ -86,6 +86,8 @@ def test_a_blocked_move_is_unfinished_and_names_the_node(browser, new_cluster):
     )
     browser.wait("#moves-left", f"cannot move to {victim.address}, which is down.")
     assert "complete" not in browser.text("#moves") and 0 <= browser.value("#moves-bar") < 1
+    assert "a move waits" in browser.text("#shard-list")
+    assert "moving" not in browser.text("#summary, #shard-list")
     browser.inspect("blocked-move")
     victim.start()
     browser.wait_healthy()
@@ -105,20 +107,23 @@ def test_a_tablet_lists_its_own_elections(browser, new_cluster):
     cluster.wait_preferred_leaders()
     open_healthy(browser, cluster.nodes[0], "raft")
 
-    def has_own_elections(group, items):
-        """The view has only the newest six events, among which may be snapshots."""
-        shown = re.findall(r"info(\S+) was elected", "\n".join(items))
-        wanted = elected(cluster, group)[::-1]
-        return shown == (wanted[: len(shown)] if len(items) == 6 else wanted)
+    def check(group):
+        def has_own_elections(items):
+            """The view has only the newest six events, among which may be snapshots."""
+            shown = re.findall(r"info(\S+) was elected", "\n".join(items))
+            wanted = elected(cluster, group)[::-1]
+            return shown == (wanted[: len(shown)] if len(items) == 6 else wanted)
 
-    for group in range(25):
         browser.run(f"location.hash = '#raft/{group}'")
         wait_for(lambda: browser.value("#group") == str(group), 20, "the group")
         browser.wait_until(
             "#group-events li",
-            lambda items: has_own_elections(group, items),
+            has_own_elections,
             f"the elections {elected(cluster, group)} of group {group}",
         )
+
+    for group in range(25):
+        check(group)
 
 
 # ---- failures and restarts ----
