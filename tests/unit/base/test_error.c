@@ -17,7 +17,9 @@ Test(error, fault_can_stand_in_quotes)
 
 Test(error, fault_without_a_destination_is_not_set)
 {
-    tl_fault_set(NULL, "file", 0, 0, "reason");
+    int formatted_count = -1;
+    tl_fault_set(NULL, "file", 0, 0, "reason%n", &formatted_count);
+    cr_assert_eq(formatted_count, -1);
 }
 
 Test(error, a_fault_keeps_the_end_of_a_long_path)
