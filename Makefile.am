@@ -37,7 +37,8 @@ EXTRA_DIST += tests/fuzz/corpus tests/fuzz/fuzz_api.c tests/fuzz/fuzz_backup.c t
     tests/fuzz/guarded_pool.c tests/fuzz/programs.mk tests/fuzz/run.py tests/fuzz/zero_hash.c
 EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/runner tests/sim/coverage.min \
     tests/sim/coverage.py tests/unit/no_criterion.sh
-EXTRA_DIST += tests/lint/analyze.sh tests/lint/shellcheck.sh tests/lint/words.sh
+EXTRA_DIST += .clang-tidy tests/lint/analyze.sh tests/lint/eslint.config.cjs tests/lint/older_files.txt \
+    tests/lint/shellcheck.sh tests/lint/words.sh
 dist-hook:
 	find $(distdir) -name __pycache__ -prune -exec rm -rf {} +
 	$(srcdir)/scripts/version >$(distdir)/.tarball-version
@@ -52,8 +53,8 @@ CLEANFILES += copyright.h2o
 endif
 
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir;
-lint_tests = tests/lint/abi.py tests/lint/constants.py tests/lint/format.sh tests/lint/links.py tests/lint/targets.py \
-    tests/lint/tidy.sh
+lint_tests = tests/lint/abi.py tests/lint/constants.py tests/lint/format.sh tests/lint/links.py tests/lint/new_code.py \
+    tests/lint/targets.py tests/lint/tidy.sh
 TESTS = $(lint_tests) $(check_PROGRAMS)
 if !HAVE_CRITERION
 TESTS += tests/unit/no_criterion.sh
@@ -114,13 +115,17 @@ lint:
 analyze: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
 	@srcdir='$(srcdir)' $(srcdir)/tests/lint/analyze.sh -std=c11 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
 	    $(libstore_a_CPPFLAGS) $(libtrilith_a_CPPFLAGS) $(trilith_CPPFLAGS) $(CPPFLAGS)
+clang-tidy: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
+	@$(srcdir)/tests/lint/new_code.py clang-tidy -std=c11 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
+	    $(libstore_a_CPPFLAGS) $(libtrilith_a_CPPFLAGS) $(trilith_CPPFLAGS) $(tests_unit_test_client_CPPFLAGS) \
+	    -I$(top_srcdir)/tests/lib -I$(top_srcdir)/src/trilith -I$(top_srcdir)/src/trilithd $(CPPFLAGS)
 coverage:
 	$(srcdir)/scripts/install-packages
 	$(install_packages) clang libclang-rt-dev llvm
 	UNIT='$(UNIT)' TIER='$(TIER)' NAME='$(NAME)' $(srcdir)/scripts/coverage coverage.build --with-h2o='$(H2O_DIR)'
 check-fresh:
 	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh
-.PHONY: analyze check-fresh coverage lint
+.PHONY: analyze check-fresh clang-tidy coverage lint
 
 clean-local:
 	rm -rf actionlint archive arm64 busybox deb deb.build debian-1? debian-sources fresh-logs fuzz.build go-cache \

@@ -63,12 +63,13 @@ class Trial:
 
     def term(self) -> int:
         """Returns the term of the group that has the keys."""
-        terms = self.side.terms()
+        terms: dict[int, int] = self.side.terms()
         return terms[max(terms)]
 
     def leader(self) -> int:
         wait_for(self.side.leader, 30, "a leader")
-        return self.side.addresses.index(self.side.leader())
+        addresses: list[str] = self.side.addresses
+        return addresses.index(self.side.leader())
 
     def freeze(self, pids: list[int], length_s: float) -> None:
         for pid in pids:
@@ -211,7 +212,7 @@ def measure(case: str, names: list[str], seconds: int) -> None:
             with concurrent.futures.ThreadPoolExecutor(len(trials)) as executor:
                 list(executor.map(CASES[case], trials))
 
-        for name, trial, term in zip(names, trials, terms):
+        for name, trial, term in zip(names, trials, terms, strict=True):
             print(f"| {case} | {name} | {trial.term() - term} | {describe(trial)} |", flush=True)
 
 

@@ -9,6 +9,7 @@ from step import HALF, IDLE, QUARTER, ROOT, WHOLE, Step
 
 PYTEST = '/usr/bin/python3 -m pytest -q --results="$RESULTS"'
 BUILD = "tests/runner/build.sh"
+NEW_CODE = "tests/lint/new_code.py"
 SYSTEM_FILES = {
     path.stem.removeprefix("test_"): path.relative_to(ROOT)
     for path in sorted(ROOT.glob("tests/system/*/test_*.py"))
@@ -111,7 +112,7 @@ FIRST = [
     Step("build-unit", f"{BUILD} unit build"),
     *(
         Step(f"lint-{name.partition('.')[0]}", f"tests/lint/{name}", IDLE)
-        for name in ("abi.py", "constants.py", "format.sh", "links.py", "targets.py", "tidy.sh")
+        for name in "abi.py constants.py format.sh links.py new_code.py targets.py tidy.sh".split()
     ),
     simulator("sim-sample", first=1001, mixed=20),
     # The sample includes a seed in which LMDB fails to split a page of 4 KiB.
@@ -180,6 +181,17 @@ SECOND = [
     Step("model", "tests/model/check.py", IDLE),
     Step("patches", "tests/planted/run.py --check", IDLE),
     Step("shellcheck", if_installed("shellcheck") + "tests/lint/shellcheck.sh", IDLE),
+    Step("clang-tidy", if_installed("clang-tidy-19") + "make -s -C build clang-tidy", IDLE),
+    Step(
+        "ruff",
+        if_installed("micromamba, which fetches ruff", "type micromamba")
+        + from_conda("ruff", "ruff", "ruff=0.16.9")
+        + f"PATH=$PWD/build/ruff/bin:$PATH {NEW_CODE} ruff",
+        IDLE,
+    ),
+    Step("mypy", if_installed("mypy", "/usr/bin/python3 -m mypy -V") + f"{NEW_CODE} mypy", IDLE),
+    Step("eslint", f"{NEW_CODE} eslint", IDLE),
+    Step("tsc", f"{NEW_CODE} tsc", IDLE, ("eslint",)),
     # Each year's release of black formats some lines differently.
     Step(
         "black",

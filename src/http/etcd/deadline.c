@@ -69,7 +69,7 @@ enum etcd_status call_start_deadline(struct etcd_call *call)
     /* The pool closes the timer, but cannot contain it, because libuv releases it a turn later. */
     uv_timer_t *timer = malloc(sizeof *timer);
     TL_ASSERT(timer != NULL);
-    *(uv_timer_t **)h2o_mem_alloc_shared(exchange->pool, sizeof timer, close_timer) = timer;
+    *(uv_timer_t **)h2o_mem_alloc_shared(exchange->pool, sizeof(uv_timer_t *), close_timer) = timer;
     uv_loop_t *loop = exchange->server->loop;
     int err = uv_timer_init(loop, timer);
     TL_ASSERT(err == 0);

@@ -32,7 +32,7 @@ def test_only_the_first_freeze_of_a_leader_causes_an_election():
         term = term_of(cluster)
         freeze([cluster.leader()], 1)
         for node in cluster.nodes:
-            wait_for(lambda: "event=pause_noticed" in node.log_text(), 5, "patience")
+            wait_for(lambda node=node: "event=pause_noticed" in node.log_text(), 5, "patience")
         write_everywhere(cluster)
         # A split vote can make the first election take two terms.
         assert term_of(cluster) <= term + 2
@@ -64,5 +64,5 @@ def test_nodes_for_the_older_apis_are_never_patient():
         for _ in range(2):
             term = term_of(cluster)
             freeze([cluster.leader()], 1.3)
-            wait_for(lambda: term_of(cluster) > term, 5, "an election")
+            wait_for(lambda term=term: term_of(cluster) > term, 5, "an election")
         assert not any("event=pause_noticed" in node.log_text() for node in cluster.nodes)

@@ -43,7 +43,9 @@ def test_a_cluster_is_upgraded_without_a_pause(old, new_cluster, is_secured):
         wait_output(cluster.nodes, [*credentials, "members", "can-stop", node.address], 0)
         replace(cluster, [node], path)
         counts = [writer.count for writer in writers]
-        wait_for(lambda: all(w.count > n + 1 for w, n in zip(writers, counts)), 60, "writes")
+        wait_for(
+            lambda: all(w.count > n + 1 for w, n in zip(writers, counts, strict=True)), 60, "writes"
+        )
         wait_output([node], [*credentials, "scan", "writer/"], 0, "writer/0")
 
     writers = [Writer(list(cluster.nodes), number, False) for number in range(3)]
