@@ -112,6 +112,7 @@ export const sleep = ms => new Promise(resolve => setTimeout(resolve, ms));
 export function reasonOf(error) {
     if (error instanceof SyntaxError) return "the response is not that of a node";
     if (!(error instanceof Refusal)) return "this node does not respond";
+    if (error.code === "wrong_cluster") return "this node now belongs to another cluster";
     return error.code === undefined ? `a proxy ${error.message}` : error.message;
 }
 

@@ -144,7 +144,9 @@ function navigate() {
 async function run() {
     for (;;) {
         const pause = sleep(POLL_MS);
+        const ticker = setInterval(render, POLL_MS); // The ages go on while a poll hangs.
         if (!document.hidden && !isSigningIn()) await poll().finally(render).catch(reportError);
+        clearInterval(ticker);
         await pause;
     }
 }

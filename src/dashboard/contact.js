@@ -7,7 +7,7 @@ const LINKS_MAX = 8;
 
 /**
  * The parts of the results of model.js, and of the state of app.js, that this module uses.
- * @typedef {{address: string, report: any, reportedMs: ?number}} Member
+ * @typedef {{address: string, report: any, isReporting: boolean}} Member
  * @typedef {{nodes: Member[], self: Member, timeMs: number}} Cluster
  * @typedef {{cluster: Cluster, members: ?Cluster, failure: ?string[]}} Contact
  */
@@ -22,9 +22,9 @@ function schemeOf({address, report}) {
 /** Returns links to the same view on the members that are most likely to respond.
  * @type {(cluster: Cluster) => (string | Element)[][]} */
 function linksOf({nodes, self}) {
-    return nodes
-        .filter(node => node !== self)
-        .sort((a, b) => (b.reportedMs ?? 0) - (a.reportedMs ?? 0))
+    const others = nodes.filter(node => node !== self);
+    const reporting = others.filter(node => node.isReporting);
+    return (reporting.length > 0 ? reporting : others)
         .slice(0, LINKS_MAX)
         .map(({address}) => [
             " ",

@@ -20,16 +20,18 @@ import {
     ABSENT,
     absent,
     change,
-    conflictRevision,
     discardAndOpen,
     fields,
     knownState,
+    losesExpiry,
     report,
     stateOf,
+    storedState,
     withPresentExpiry,
 } from "./opened.js";
 
-const CONFLICT = "Nothing was changed: the key exists already, or has changed since you read it.";
+const CONFLICT = "Nothing was changed, because the key was not as this page had shown it.";
+const PERMANENT = "This key had an expiry or a lease. Create it as a key that never expires?";
 const DOWNLOAD_KEPT_MS = 60000; // A browser may ask the user before it reads the file.
 
 function conditionOf(revision) {
@@ -38,7 +40,7 @@ function conditionOf(revision) {
 
 /* A write without a TTL or a lease would make the key permanent, so the key keeps its lease. */
 function writeRequest({key, revision, raw, isBinary, lineEnd, lease}) {
-    const ttl = fields.ttl.valueAsNumber;
+    const ttl = encodeURIComponent(fields.ttl.value.trim());
     const query = ttl ? `ttl=${ttl}` : lease ? `lease=${encodeURIComponent(lease)}` : "";
     return {
         path: keyPath(key, query),
@@ -75,7 +77,7 @@ async function write(seen) {
     try {
         const {revision, replaced} = await requestJson(path, {...options, body: bytesOfRaw(body)});
         reportOn(key, "good", replaced ? "Replaced." : "Created.");
-        return stateOf(key, revision, body, fields.ttl.value ? null : present.lease);
+        return stateOf(key, revision, body, fields.ttl.value.trim() ? null : present.lease);
     } catch (error) {
         reportFailure(key, error);
     }
@@ -94,6 +96,11 @@ async function remove({key, revision}) {
 
 function startWrite(seen) {
     if ($("reader").reportValidity() && $("editor").reportValidity()) change(() => write(seen));
+}
+
+async function overwrite() {
+    const seen = {...knownState(), revision: storedState().revision};
+    if (!losesExpiry() || (await confirmed(PERMANENT, "Create"))) startWrite(seen);
 }
 
 // ---- exporting ----
@@ -125,12 +132,12 @@ $("editor").onsubmit = event => {
     event.preventDefault();
     startWrite(knownState());
 };
-$("overwrite").onclick = () => startWrite({...knownState(), revision: conflictRevision()});
+$("overwrite").onclick = overwrite;
 $("take-theirs").onclick = () => discardAndOpen(knownState().key);
 $("delete").onclick = async () => {
     const seen = knownState();
     if (await confirmed(`Delete ${printable(seen.key)}?`, "Delete")) change(() => remove(seen));
 };
-$("download").onclick = () => download(knownState());
+$("download").onclick = () => download(storedState());
 $("curl-read").onclick = () => copyAsCurl(({key}) => ({path: keyPath(key)}));
 $("curl-write").onclick = () => copyAsCurl(writeRequest);

@@ -23,6 +23,7 @@ import {closeKey, editor, followKey, leaveKey, openKey, openedKey} from "./opene
 const ROWS_MAX = 25;
 const RELIST_MS_MIN = 500;
 const RELIST_MS_MAX = 5000;
+const CURRENT_MS_MAX = RELIST_MS_MAX + 3000; // An older list is shown with its time.
 const LIST_MS_MAX = 10000;
 const RETRY_MS = 2000;
 const FORBIDDEN = "This token may not list these keys. Enter a prefix that it may read.";
@@ -32,13 +33,13 @@ let prefix = "";
 let starts = [""]; // The first keys of the pages up to the one that is shown.
 let page = NO_PAGE;
 let isOutdated = false;
+let failure = null; // The error of the last attempt to read the list, or null.
 let isWatching = false;
 let following = null; // The controller that ends the watch and the listing.
 let isNavigating = false; // True while the view moves to the place that the URL names.
 
 function rowOf(item) {
-    const expiresMs = item.ttl === undefined ? null : performance.now() + item.ttl * 1000;
-    return {path: keyOf(item), isFolder: item.folder, revision: item.revision, expiresMs};
+    return {path: keyOf(item), isFolder: item.folder, revision: item.revision, ttl: item.ttl};
 }
 
 /* Reads one row more than the list shows, which is the first row of the next page. */
@@ -66,7 +67,11 @@ function changesPage(event) {
 
 // ---- the list ----
 
-function keyRow({path, isFolder, revision, expiresMs}) {
+const isCurrent = () => failure === null && Date.now() - page.readMs <= CURRENT_MS_MAX;
+
+/* A TTL does not run without a leader, so it is counted down only while the list is current. */
+function keyRow({path, isFolder, revision, ttl}) {
+    const leftMs = ttl * 1000 - (isCurrent() ? Date.now() - page.readMs : 0);
     const name = printable(path.slice(prefix.lastIndexOf("/") + 1) || path);
     const open = () => {
         openKey(path);
@@ -84,7 +89,7 @@ function keyRow({path, isFolder, revision, expiresMs}) {
                 onclick: isFolder ? () => enter(path) : open,
             },
             html("span", {class: "bytes clipped", title: name}, name),
-            expiresMs && badge("warn", `expires in ${duration(expiresMs - performance.now())}`),
+            ttl !== undefined && badge("warn", `expires in ${duration(leftMs)}`),
             !isFolder && html("small", {}, `revision ${count(revision)}`),
         ),
     );
@@ -104,7 +109,22 @@ function crumbs() {
     ];
 }
 
+/* Returns the kind and the text of the message below the list. */
+function describeList() {
+    if (failure?.code === "forbidden") return ["note", FORBIDDEN];
+    if (!isCurrent()) {
+        const age = page.readMs === null ? "" : ` The list is that of ${clock(page.readMs)}.`;
+        return failure ? ["warn", explainRead(failure) + age] : ["note", `Reading…${age}`];
+    }
+    if (page.rows.length === 0)
+        return ["note", starts.length > 1 ? "There are no more keys." : "There are no keys here."];
+    return isWatching
+        ? ["note", "The list follows changes as they happen."]
+        : ["note", `The list is read every ${duration(RELIST_MS_MAX)}.`];
+}
+
 function showList() {
+    say($("found"), ...describeList());
     update($("crumbs"), crumbs());
     update($("key-list"), page.rows.map(keyRow));
     $("pages").hidden = starts.length === 1 && page.next === null;
@@ -113,20 +133,6 @@ function showList() {
 }
 
 // ---- following changes ----
-
-function sayListed() {
-    const how = isWatching
-        ? "The list follows changes as they happen."
-        : `The list is read every ${duration(RELIST_MS_MAX)}.`;
-    say($("found"), "note", page.rows.length === 0 ? "There are no keys here." : how);
-}
-
-function sayFailure(error) {
-    if (error.isFinal) page = NO_PAGE;
-    const age = page.readMs === null ? "" : ` The list is that of ${clock(page.readMs)}.`;
-    if (error.code === "forbidden") say($("found"), "note", FORBIDDEN);
-    else say($("found"), "warn", explainRead(error) + age);
-}
 
 /* Reads the list until the signal aborts, or the node refuses for good. */
 async function keepListed(signal, onListed) {
@@ -137,13 +143,15 @@ async function keepListed(signal, onListed) {
             const limit = AbortSignal.any([signal, AbortSignal.timeout(LIST_MS_MAX)]);
             page = await readPage(starts.at(-1), limit);
             dueMs = performance.now() + RELIST_MS_MAX;
-            sayListed();
+            failure = null;
             onListed();
         } catch (error) {
             if (signal.aborted) return;
             dueMs = performance.now() + RETRY_MS;
-            sayFailure(error);
-            if (error.isFinal) return;
+            failure = error;
+            if (!error.isFinal) continue;
+            page = NO_PAGE;
+            return;
         } finally {
             showList();
         }
@@ -175,7 +183,7 @@ function restart() {
     const {signal} = following;
     let watching = null;
     isWatching = false;
-    say($("found"), "note", "Reading…");
+    failure = null;
     showList();
     keepListed(signal, () => (watching ??= keepWatching(signal)));
 }

@@ -233,7 +233,9 @@ function describeMove(report, groups, previous) {
         bytesToFill: sum(shards.map(shard => shard.bytes_to_fill)),
         replicasLeft,
         obstacles,
-        isBlocked: obstacles.length > 0 && replicasToFill === 0,
+        isBlocked:
+            replicasToFill === 0 &&
+            (obstacles.length > 0 || groups.some(group => group.state === "lost")),
     };
     const earlierMax = previous?.replicasLeftMax ?? 0;
     return {...move, replicasLeftMax: move.isMoving ? Math.max(earlierMax, replicasLeft) : 0};

@@ -8,9 +8,11 @@
 import {Refusal, explainRead, keyPath, reasonOf, request} from "./api.js";
 import {hex, printable, rawOfBytes, rawOfPrintable, textOf} from "./bytes.js";
 import {$, confirmed, say, update} from "./dom.js";
-import {count, plural} from "./format.js";
+import {clock, count, plural} from "./format.js";
 
 const BINARY_BYTES_SHOWN = 256;
+const THEIR_CHARACTERS_SHOWN = 10000;
+const READ_MS_MAX = 2000; // A read that takes longer casts doubt on what is shown.
 const CHECKING = "Checking whether the key has changed…";
 
 export const ABSENT = 0; // The revision of a key that does not exist.
@@ -53,76 +55,92 @@ let stage = "named";
 let doubt = null;
 /** @type {?{kind: string, text: string, isUnknown: boolean}} The result of the last action. */
 let outcome = null;
-/** @type {?number} The revision that conflicts with the user's text. */
-let theirRevision = null;
-/** @type {?object} The identity of the read whose result is awaited. */
+/** @type {?State} The stored state, if it conflicts with the user's text. */
+let theirs = null;
+/** @type {?State} The key that was open when the user began to type another name. */
+let left = null;
+/** @type {?{beganMs: number}} The read whose result is awaited. */
 let lastRead = null;
 let isEdited = false;
 let isTtlEdited = false;
+let hasExpired = false; // True if the key had an expiry when it disappeared under the user's text.
 let isChanging = false;
 let isRefused = false; // True if repeating the last read would not help.
 
 export const knownState = () => known;
 export const openedKey = () => (stage === "named" ? undefined : known.key);
-export const conflictRevision = () => theirRevision;
+export const storedState = () => theirs ?? known;
+export const losesExpiry = () => hasExpired && fields.ttl.value === "";
 export const hasUnsavedText = () => isEdited;
 
 // ---- showing ----
 
-function describeKey() {
-    const {key, revision, raw, isBinary, lease} = known;
-    if (stage === "named") {
-        return key === "" ? "" : "This key has not been read. Write creates it, unless it exists.";
-    }
-    if (stage === "unread") return "";
-    if (revision === ABSENT) {
-        return theirRevision === null ? "This key does not exist. Write creates it." : "";
-    }
-    return (
-        `Revision ${count(revision)}, ${plural(raw.length, "byte")}` +
-        (lease === null ? "." : `, with lease ${lease}.`) +
-        (isBinary ? " The value is binary: it is shown in hexadecimal, and cannot be edited." : "")
-    );
+/** @type {(state: State) => string} */
+function displayed({raw, isBinary}) {
+    if (!isBinary) return textOf(raw) ?? "";
+    const digits = Array.from(raw.slice(0, BINARY_BYTES_SHOWN), hex).join(" ");
+    return raw.length > BINARY_BYTES_SHOWN ? `${digits} …` : digits;
 }
 
-function describeConflict() {
-    if (theirRevision === ABSENT) return "This key has been deleted or has expired.";
-    const revision = `revision ${count(theirRevision)}`;
-    return outcome?.isUnknown
-        ? `This key now has ${revision}, possibly because your request has taken effect.`
-        : `Another client has written this key, which now has ${revision}.`;
+function describeKey() {
+    const {key, revision, raw, isBinary, lease} = known;
+    const binary = isBinary
+        ? " The value is binary: it is shown in hexadecimal, and cannot be edited."
+        : "";
+    if (stage === "named" && key !== "")
+        return `This key has not been read. Write creates it, unless it exists.${binary}`;
+    if (stage !== "read") return "";
+    if (revision === ABSENT) return theirs ? "" : "This key does not exist. Write creates it.";
+    const leased = lease === null ? "" : `, with lease ${lease}`;
+    return `Revision ${count(revision)}, ${plural(raw.length, "byte")}${leased}.${binary}`;
+}
+
+/** @type {(stored: State) => string} */
+function describeConflict(stored) {
+    if (stored.revision === ABSENT) return "This key has been deleted or has expired.";
+    const revision = `revision ${count(stored.revision)}`;
+    if (outcome?.isUnknown)
+        return `This key now has ${revision}, possibly because your request has taken effect:`;
+    return known.revision === ABSENT
+        ? `This key exists already, and has ${revision}:`
+        : `Another client has written this key, which now has ${revision}:`;
+}
+
+function showConflict() {
+    const text = theirs === null ? "" : displayed(theirs);
+    const rest = text.length > THEIR_CHARACTERS_SHOWN && " …";
+    $("conflict").hidden = theirs === null;
+    $("their-value").hidden = (theirs?.revision ?? ABSENT) === ABSENT;
+    update($("conflict-text"), theirs && describeConflict(theirs));
+    update($("their-value"), text.slice(0, THEIR_CHARACTERS_SHOWN), rest);
 }
 
 function show() {
     say($("outcome"), outcome?.kind ?? "note", outcome?.text);
     say($("key-state"), "note", describeKey());
     say($("doubt"), "warn", doubt);
-    $("conflict").hidden = theirRevision === null;
-    update($("conflict-text"), theirRevision !== null && describeConflict());
+    showConflict();
     fields.value.readOnly = isChanging || known.isBinary;
     fields.type.readOnly = fields.ttl.readOnly = isChanging;
-    $("write").disabled = known.isBinary;
-    $("delete").disabled = $("download").disabled = known.revision === ABSENT;
+    $("write").disabled = known.isBinary && known.revision !== ABSENT;
+    $("delete").disabled = known.revision === ABSENT;
+    $("download").disabled = storedState().revision === ABSENT;
 }
 
-/** Shows the result of an action.
+/** Shows the result of an action. A failure outlasts its cause, so it gets its time.
  * @type {(kind: string, text: string, isUnknown?: boolean) => void} */
 export function report(kind, text, isUnknown = false) {
-    outcome = {kind, text, isUnknown};
+    outcome = {kind, text: kind === "bad" ? `${clock(Date.now())}: ${text}` : text, isUnknown};
     show();
 }
 
 /** @type {(state: State, type?: ?string) => void} */
 function fill(state, type) {
-    const {raw, isBinary} = state;
     if (state.revision !== known.revision) $("command").hidden = true;
     known = state;
-    theirRevision = null;
-    isEdited = isTtlEdited = false;
-    fields.value.value = isBinary
-        ? Array.from(raw.slice(0, BINARY_BYTES_SHOWN), hex).join(" ") +
-          (raw.length > BINARY_BYTES_SHOWN ? " …" : "")
-        : textOf(raw);
+    theirs = left = null;
+    isEdited = isTtlEdited = hasExpired = false;
+    fields.value.value = displayed(state);
     fields.type.value = state.revision === ABSENT ? fields.type.defaultValue : type;
     if (state.revision === ABSENT) fields.ttl.value = "";
 }
@@ -173,18 +191,20 @@ const isWorking = () =>
 function accept({state, type, lease, ttl}) {
     const isOther = state !== null && state.revision !== known.revision;
     if (state !== null) {
-        if (isOther && isWorking()) theirRevision = state.revision;
-        else if (isEdited) theirRevision = null;
+        if (isOther && isWorking()) theirs = state;
+        else if (isEdited) theirs = null;
         else fill(state, type);
     }
+    const hadExpiry = known.lease !== null || (!isTtlEdited && fields.ttl.value !== "");
+    hasExpired = theirs?.revision === ABSENT && (hasExpired || hadExpiry);
     if (document.activeElement !== fields.ttl || isOther) fillExpiry({lease, ttl});
 }
 
 /* Reads the opened key. Only a read in the background is conditional. */
 async function read(isBackground = false) {
-    const thisRead = (lastRead = {});
+    const thisRead = (lastRead = {beganMs: performance.now()});
     const {key, revision} = known;
-    const seen = isWorking() ? (theirRevision ?? revision) : revision;
+    const seen = isWorking() ? storedState().revision : revision;
     try {
         const found = await fetchKey(key, isBackground ? seen : ABSENT, {isBackground});
         if (lastRead !== thisRead) return;
@@ -205,17 +225,23 @@ async function read(isBackground = false) {
     show();
 }
 
+function castDoubt() {
+    if (stage !== "read" || doubt !== null) return;
+    doubt = CHECKING;
+    show();
+}
+
 export function followKey() {
-    if (stage !== "named" && lastRead === null && !isChanging && !isRefused) read(true);
+    if (stage === "named" || isChanging || isRefused) return;
+    if (lastRead === null) read(true);
+    else if (performance.now() - lastRead.beganMs > READ_MS_MAX) castDoubt();
 }
 
 /* Notes that the key is no longer followed. */
 export function leaveKey() {
     lastRead = null;
     isRefused = false;
-    if (stage !== "read" || doubt !== null) return;
-    doubt = CHECKING;
-    show();
+    castDoubt();
 }
 
 // ---- choosing a key ----
@@ -229,9 +255,9 @@ async function mayDiscard() {
 function choose(state, newStage) {
     known = state;
     stage = newStage;
-    outcome = theirRevision = lastRead = null;
+    outcome = theirs = lastRead = null;
     doubt = stage === "unread" ? "Reading…" : null;
-    isRefused = false;
+    isRefused = hasExpired = false;
     $("command").hidden = true;
     show();
     editor.dispatchEvent(new Event("open"));
@@ -263,13 +289,18 @@ export async function closeKey(prefix = "") {
     return isAgreed;
 }
 
-/* The text stays, so that it can be written under the new name. The expiry was that of the old key,
- * and hexadecimal digits are not the value. */
+/* The value stays, so that it can be written under the new name, but the expiry was that of the old
+ * key. A slip of the finger can be undone by typing the old name again. */
 keyField.oninput = () => {
     const key = rawOfPrintable(keyField.value);
-    if (known.isBinary) fill(absent(key));
-    if (!isTtlEdited) fields.ttl.value = "";
-    choose({...absent(key), lineEnd: known.lineEnd}, "named");
+    if (stage === "read") left = known;
+    if (key === left?.key) {
+        choose(left, "read");
+        read();
+    } else {
+        if (!isTtlEdited) fields.ttl.value = "";
+        choose({...known, key, revision: ABSENT, lease: null}, "named");
+    }
 };
 
 // ---- changing ----
@@ -280,6 +311,7 @@ keyField.oninput = () => {
 export async function withPresentExpiry(state) {
     if (isTtlEdited || state.revision === ABSENT) return state;
     const found = await fetchKey(state.key, state.revision);
+    if (found.state?.revision === ABSENT) return state; // The write then reports the conflict.
     if (known.key === state.key) fillExpiry(found);
     return {...state, lease: found.lease};
 }

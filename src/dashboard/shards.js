@@ -12,11 +12,14 @@ function shardCondition(shard, groups, {isMoving, isBlocked}) {
     if (having("lost") > 0) return ["bad", `${plural(having("lost"), "tablet")} without a quorum`];
     if (having("forming") > 0) return ["busy", "forming"];
     if (groups.some(group => group.refusesData)) return ["bad", "refuses new data"];
-    if (isMoving && !shard.settled)
-        return isBlocked ? ["warn", "a move waits"] : ["busy", "tablets are moving"];
+    const canLose = Math.min(...groups.map(group => group.canLose));
+    if (isMoving && !shard.settled) {
+        const move = isBlocked ? "a move waits" : "tablets are moving";
+        if (canLose <= 0) return ["warn", `${move}; cannot lose a node`];
+        return [isBlocked ? "warn" : "busy", move];
+    }
     if (having("electing") > 0)
         return ["warn", `${plural(having("electing"), "tablet")} without a leader`];
-    const canLose = Math.min(...groups.map(group => group.canLose));
     return canLose > 0
         ? ["good", `can lose ${plural(canLose, "node")}`]
         : ["warn", "cannot lose a node"];
@@ -78,7 +81,12 @@ function replicaMark(node, group) {
     const incoming = incomingOf(node).find(transfer => transfer.group === group.id);
     const isVoter = group.voters.includes(address);
     if (node.isUnreachable) {
-        return isVoter || replicaOf(node, group.id) ? ["lost", "✕", "unreachable"] : null;
+        // The node's last report counts only if no replica can say who belongs to the group.
+        const isListed =
+            group.replicas.length > 0
+                ? [...group.voters, ...group.outgoing, ...group.learners].includes(address)
+                : replicaOf(node, group.id) && !node.member?.replaced;
+        return isListed ? ["lost", "✕", "unreachable"] : null;
     }
     if (incoming) return ["filling", `${incoming.percent} %`, "being copied"];
     if (group.learners.includes(address)) return ["filling", "new", "waits for its copy"];

@@ -156,7 +156,12 @@ function checkFaults(cluster) {
     const restarting = nodesWhere(cluster, node => node.fault === "restarting");
     const lagging = nodesWhere(cluster, node => node.fault === "lagging");
     const drained = addressesOf(cluster.nodes.filter(node => node.member?.drained));
+    const renewed = addressesOf(cluster.nodes.filter(node => node.positions.length > 1));
     return [
+        renewed.length > 0 && [
+            "warn",
+            `A new data directory has not yet replaced the previous one on ${list(renewed)}.`,
+        ],
         slow.length > 0 && ["warn", `The disk is slow on ${list(slow)}.`],
         restarting.length > 0 && [
             "warn",
@@ -187,6 +192,8 @@ export function describeObstacle({address, reason, replicas, missing_bytes: miss
 
 function checkMoves(cluster) {
     const waits = cluster.obstacles.map(obstacle => ["warn", describeObstacle(obstacle)]);
+    if (cluster.obstacles.some(({reason}) => reason === "down"))
+        waits.push(["note", "Start the missing nodes, or plan without them with trilith reshard."]);
     if (!cluster.isMoving || cluster.isBlocked) return waits;
     return [
         ...waits,
@@ -210,13 +217,12 @@ function checkReadiness(cluster) {
 }
 
 function describeTolerance({canLose, dataGroups, isMoving}, isTroubled) {
-    if (isMoving && !isTroubled) return ["note", "All nodes are up, and requests are served."];
     if (dataGroups.some(group => group.state !== "led" || group.refusesData)) return null;
     const margin =
         canLose > 0
             ? `can lose ${plural(canLose, isTroubled ? "more node" : "node")}`
             : `cannot lose ${isTroubled ? "another" : "a"} node`;
-    if (isTroubled) return ["note", `The cluster ${margin}.`];
+    if (isTroubled || isMoving) return ["note", `The cluster ${margin}.`];
     return canLose > 0
         ? ["good", `All nodes are up, and the cluster ${margin}.`]
         : ["warn", `All nodes are up, but the cluster ${margin}.`];

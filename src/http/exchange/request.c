@@ -265,7 +265,7 @@ void exchange_set_tablet(struct exchange *exchange, raft_group group, bool is_wr
     exchange->has_tablet = true;
     if (is_write) {
         exchange->written_tablet = group; /* counted when the outcome is known */
-    } else {
+    } else if (!exchange->is_background) {
         node_count_request(exchange->server->node, group, false);
     }
 }

@@ -804,7 +804,9 @@ def test_hostile_keys_remain_text(browser, node):
     browser.click("#curl-write")
     browser.inspect("hostile")
     browser.type("[name=key]", "copy")
-    assert browser.value("textarea") == "", "the hexadecimal digits would be written as the value"
+    browser.click("#write")
+    browser.wait("#result", "Created")
+    assert node.get("copy").body == value, "the bytes are copied, and not their digits"
     browser.show("raft")
     assert node.put(quote(MARKUP), MARKUP).status == 201
     browser.wait("#entries", MARKUP)

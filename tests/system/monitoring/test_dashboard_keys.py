@@ -17,6 +17,7 @@ from lib.needs import succeeds
 
 pytestmark = [pytest.mark.needs("browser"), pytest.mark.slow]
 
+BACKSPACE = "\ue003"  # WebDriver's code for the key
 EMPTY = ["", "text/plain; charset=utf-8", ""]
 JSON = {"Content-Type": "application/json"}
 NGINX = """
@@ -119,8 +120,39 @@ def test_a_key_outside_the_folder_is_followed_with_its_expiry(browser, node):
     assert node.request("DELETE", "/v1/kv/outside").status == 200
     browser.wait("#conflict", "has been deleted or has expired")
     browser.click("#overwrite")
+    browser.wait("#question", "Create it as a key that never expires?")
+    browser.click("#dialog button[value='']")
+    assert node.get("outside").status == 404
+    browser.type("[name=ttl]", "soon")
+    browser.click("#overwrite")
+    browser.wait("#result", "Refused", "ttl")
+    browser.type("[name=ttl]", "5m")
+    browser.click("#overwrite")
     browser.wait("#result", "Created.")
-    assert node.get("outside").body == b"marble"
+    stored = node.get("outside")
+    assert stored.body == b"marble" and 200 < int(stored.headers["Trilith-TTL"]) <= 300
+
+
+def test_a_conflict_shows_the_stored_value_and_its_true_cause(browser, node, tmp_path):
+    for name in ("mine", "taken"):
+        assert node.put(name, f"value of {name}").status == 201
+    browser.devtools("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(tmp_path))
+    open_keys(browser, node)
+    read_key(browser, "mine", "13 bytes")
+    browser.type("textarea", "marble")
+    browser.call(browser.element("[name=key]") + "/value", {"text": "x" + BACKSPACE})
+    browser.click("#write")
+    browser.wait("#result", "Replaced.", "6 bytes")
+
+    browser.type("[name=key]", "taken")
+    browser.click("#write")
+    browser.wait("#conflict", "This key exists already", "value of taken")
+    assert node.put("taken", "<b>newer").status == 200
+    browser.wait("#their-value", "<b>newer")
+    browser.click("#download")
+    file = tmp_path / "taken"
+    wait_for(lambda: file.exists() and file.read_text() == "<b>newer", 20, "the stored value")
+    assert browser.value("textarea") == "marble"
 
 
 def test_a_missing_key_inherits_nothing_from_the_previous_key(browser, node):
@@ -281,10 +313,24 @@ def test_a_binary_value_is_downloaded(browser, node, tmp_path):
     browser.inspect("binary")
 
 
+def test_the_keys_of_a_frozen_node_are_in_doubt(browser, new_cluster):
+    node = new_cluster(1).nodes[0]
+    assert node.put("stone", "granite").status == 201
+    open_keys(browser, node)
+    read_key(browser, "stone", "7 bytes")
+    browser.wait("#found", "follows changes")
+    node.pause()
+    browser.wait("#result", "Checking whether the key has changed")
+    browser.wait("#found", "The list is that of ")
+    node.resume()
+    browser.wait("#found", "follows changes")
+    browser.wait_until("#doubt", lambda texts: not any(texts), "a confirmation")
+
+
 def test_the_retries_of_the_view_are_not_errors_of_the_cluster(browser, new_cluster):
     cluster = new_cluster(3, ["--request-timeout", "1s"])
     own, *others = cluster.nodes
-    assert own.put("stone", "granite").status == 201
+    assert own.put("stone?ttl=110", "granite").status == 201
     open_keys(browser, own)
     browser.wait("#key-list", "stone")
     read_key(browser, "stone", "7 bytes")
@@ -300,7 +346,10 @@ def test_the_retries_of_the_view_are_not_errors_of_the_cluster(browser, new_clus
                 found[match[1]] = found.get(match[1], 0) + count
         return found
 
-    wait_for(lambda: sum(failures().values()) >= 4, 60, "the retries")
+    browser.wait("#found.warn")
+    row = browser.text("#key-list")
+    wait_for(lambda: sum(failures().values()) >= 6, 60, "the retries")
+    assert browser.text("#key-list") == row, "a TTL does not run without a leader"
     history = own.request("GET", "/v1/overview/history").json()["nodes"][0]
     assert not any(sample["errors"] for sample in history["samples"])
     assert list(failures()) == ["background"]

@@ -208,6 +208,28 @@ def test_one_of_two_stopped_nodes_is_enough(browser, new_cluster):
     browser.wait_summary("warn", "cannot lose another node")
 
 
+def test_a_node_with_an_emptied_disk_is_a_warning(browser, new_cluster):
+    cluster = new_cluster(3, NODE_OPTIONS)
+    own, emptied, _ = cluster.nodes
+    open_healthy(browser, own)
+    emptied.kill()
+    emptied.empty()
+    emptied.start()
+    browser.wait_summary("warn", f"the previous one on {emptied.address}.", "cannot lose another")
+    browser.wait_healthy()
+
+
+def test_the_map_has_no_replicas_on_a_replaced_node(browser, new_cluster):
+    cluster = new_cluster(4, [*NODE_OPTIONS, "--shards", "1", "--replace-after", "5s"])
+    own, *_, victim = cluster.nodes
+    open_healthy(browser, own, "shards")
+    browser.wait_count("#map .replica", 4 * 24)
+    victim.kill()
+    browser.wait("#map .lost")
+    browser.wait_summary("warn", f"{victim.address} has been replaced.")
+    browser.wait_count("#map .lost", 0)
+
+
 # ---- forming and leaving ----
 
 

@@ -186,6 +186,7 @@ Test(http_shard_status, each_tablet_has_its_leader_and_counts_each_request_once)
     fake_shard();
     (void)request("PUT", "/v1/kv/stone", "", "v");
     (void)request("GET", "/v1/kv/stone", "", NULL);
+    (void)request("GET", "/v1/kv/stone", "Trilith-Background: true\r\n", NULL);
     (void)request("PUT", "/v1/kv/stone", "", "w");
     /* A refused write is not counted in the tablet's write rate. */
     fake.write_err = TL_ERR_NO_LEADER;
