@@ -320,7 +320,7 @@ export async function withPresentExpiry(state) {
  * that it has produced, or to undefined.
  * @type {(action: () => Promise<State | undefined>) => Promise<void>} */
 export async function change(action) {
-    if (isChanging) return;
+    if (isChanging) return report("note", "An earlier change is still under way.");
     const {key, revision} = known;
     isEdited ||= revision === ABSENT; // A text that was copied from another key outlasts a failure.
     isChanging = true;
