@@ -5,6 +5,8 @@
 #include <arpa/inet.h>
 #include <stdio.h>
 
+#include "trilith/base/decimal.h"
+
 /* Returns whether the character is a letter, a digit, or punctuation of a host name or of an IPv6
  * literal with a zone. So an address needs no escapes in a log line, a file name or a JSON text. */
 static bool is_host_character(char c, bool is_bracketed)
@@ -17,19 +19,9 @@ static bool is_host_character(char c, bool is_bracketed)
 
 static bool parse_port(const char *text, size_t count, uint16_t *out_port)
 {
-    uint32_t port = 0;
-    if (count == 0 || count > 5) {
+    uint64_t port;
+    if (count > 5 || !parse_u64_between(bytes_make(text, count), 1, UINT16_MAX, &port))
         return false;
-    }
-    for (size_t i = 0; i < count; i++) {
-        if (text[i] < '0' || text[i] > '9') {
-            return false;
-        }
-        port = port * 10 + (uint32_t)(text[i] - '0');
-    }
-    if (port == 0 || port > UINT16_MAX) {
-        return false;
-    }
     *out_port = (uint16_t)port;
     return true;
 }

@@ -2,7 +2,7 @@
 
 #include "trilith/base/duration.h"
 
-#include "trilith/base/assert.h"
+#include "trilith/base/decimal.h"
 
 static bool parse(struct bytes text, uint64_t default_unit_ms, uint64_t *out_ms)
 {
@@ -12,17 +12,10 @@ static bool parse(struct bytes text, uint64_t default_unit_ms, uint64_t *out_ms)
     } units[] = {{"", default_unit_ms}, {"ms", 1},      {"s", 1000},
                  {"m", 60000},          {"h", 3600000}, {"d", 86400000}};
 
-    uint64_t number = 0;
-    size_t at = 0;
-    for (; at < text.count && text.data[at] >= '0' && text.data[at] <= '9'; at++) {
-        if (__builtin_mul_overflow(number, 10u, &number) ||
-            __builtin_add_overflow(number, (uint64_t)(text.data[at] - '0'), &number)) {
-            return false;
-        }
-    }
-
-    for (size_t i = 0; at > 0 && i < TL_COUNT_OF(units); i++) {
-        if (!bytes_equal(bytes_skip(text, at), bytes_of(units[i].name))) continue;
+    uint64_t number;
+    if (!parse_u64_prefix(&text, &number)) return false;
+    for (size_t i = 0; i < TL_COUNT_OF(units); i++) {
+        if (!bytes_equal(text, bytes_of(units[i].name))) continue;
         return !__builtin_mul_overflow(number, units[i].ms, out_ms);
     }
     return false;

@@ -9,6 +9,8 @@
 #include <string.h>
 #include <strings.h>
 
+#include "trilith/base/decimal.h"
+
 #define PORT_MAX 65535u
 #define BLANKS " \t\r\n"
 #define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_"
@@ -32,8 +34,8 @@ static const struct scheme *find_scheme(const char *endpoint)
 /* Returns the port, or 0 if the text is not a valid port. */
 static unsigned long parse_port(const char *text)
 {
-    unsigned long port = strtoul(text, NULL, 10);
-    return text[strspn(text, "0123456789")] == '\0' && port <= PORT_MAX ? port : 0;
+    uint64_t port;
+    return parse_u64_between(bytes_of(text), 1, PORT_MAX, &port) ? port : 0;
 }
 
 /* Returns whether the text is a name, an IPv4 address, [IPv6] or [IPv6%ZONE]. */

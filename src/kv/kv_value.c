@@ -8,6 +8,7 @@
 
 #include "kv_internal.h"
 #include "trilith/base/ascii.h"
+#include "trilith/base/decimal.h"
 
 static struct bytes text_plain(void)
 {
@@ -267,31 +268,8 @@ static bool integer_parse(struct bytes text, int64_t *out_number)
         return false;
     }
 
-    bool is_negative = text.data[0] == '-';
-    size_t at = is_negative || text.data[0] == '+' ? 1 : 0;
-    if (at == text.count) {
-        return false;
-    }
-
-    /* The number is accumulated as a negative value, because INT64_MIN has no positive
-     * counterpart. */
-    int64_t number = 0;
-    for (; at < text.count; at++) {
-        if (text.data[at] < '0' || text.data[at] > '9') {
-            return false;
-        }
-        int64_t digit = text.data[at] - '0';
-        if (__builtin_mul_overflow(number, 10, &number) ||
-            __builtin_sub_overflow(number, digit, &number)) {
-            return false;
-        }
-    }
-
-    if (!is_negative && __builtin_sub_overflow((int64_t)0, number, &number)) {
-        return false;
-    }
-    *out_number = number;
-    return true;
+    bool has_plus = text.count > 1 && text.data[0] == '+' && text.data[1] != '-';
+    return parse_i64(bytes_skip(text, has_plus ? 1 : 0), out_number);
 }
 
 /* Writes the decimal text of `number` and returns it. */

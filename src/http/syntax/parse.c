@@ -124,19 +124,6 @@ enum query_error query_parse(struct bytes query, uint8_t *scratch, struct query_
     return QUERY_OK;
 }
 
-bool parse_u64(struct bytes text, uint64_t *out_value)
-{
-    if (text.count == 0) return false;
-    uint64_t value = 0;
-    for (size_t i = 0; i < text.count; i++) {
-        if (text.data[i] < '0' || text.data[i] > '9') return false;
-        if (__builtin_mul_overflow(value, 10u, &value)) return false;
-        if (__builtin_add_overflow(value, (uint64_t)(text.data[i] - '0'), &value)) return false;
-    }
-    *out_value = value;
-    return true;
-}
-
 bool parse_hex_u64(struct bytes text, uint64_t *out_value)
 {
     if (text.count == 0 || text.count > 2 * sizeof *out_value) return false;
@@ -147,16 +134,6 @@ bool parse_hex_u64(struct bytes text, uint64_t *out_value)
         value = value << 4 | (uint64_t)digit;
     }
     *out_value = value;
-    return true;
-}
-
-bool parse_i64(struct bytes text, int64_t *out_value)
-{
-    bool is_negative = text.count > 0 && text.data[0] == '-';
-    uint64_t magnitude;
-    if (!parse_u64(slice(text, is_negative ? 1 : 0, text.count), &magnitude)) return false;
-    if (magnitude > (uint64_t)INT64_MAX + (is_negative ? 1u : 0u)) return false;
-    *out_value = is_negative ? (int64_t)(0 - magnitude) : (int64_t)magnitude;
     return true;
 }
 

@@ -10,6 +10,7 @@
 
 #include "trilith/node/requests.h"
 #include "trilith/base/ascii.h"
+#include "trilith/base/decimal.h"
 #include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"
 
@@ -47,10 +48,6 @@ struct form_value {
 /* Decodes the next bytes_max bytes of `raw`, or up to two more to complete an escape. Returns false
  * if an escape is invalid. */
 bool form_decode(struct form_value *value, size_t bytes_max);
-
-/* These functions parse decimal digits and check the range. parse_i64() accepts a leading '-'. */
-bool parse_u64(struct bytes text, uint64_t *out_value);
-bool parse_i64(struct bytes text, int64_t *out_value);
 
 /* These functions parse a time to live, 1 ... TTL_S_MAX seconds with an optional unit, and the id
  * of a lease, 1 ... INT64_MAX. */

@@ -1,6 +1,5 @@
 /* reshard.c - the verb reshard: changes the number of shards, and waits until that is done. */
 
-#include <errno.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -8,6 +7,7 @@
 
 #include "wait.h"
 
+#include "trilith/base/decimal.h"
 #include "trilith/wire/tablet.h"
 
 #define PATH "/v1/cluster/reshard"
@@ -15,11 +15,8 @@
 /* Parses a number of shards. Returns 0 if the text is not a valid number. */
 static unsigned long parse_count(const char *text)
 {
-    char *end;
-    errno = 0;
-    unsigned long count = strtoul(text, &end, 10);
-    bool is_valid = errno == 0 && *end == '\0' && text[0] >= '0' && text[0] <= '9';
-    return is_valid && count <= TABLETS_COUNT ? count : 0;
+    uint64_t count;
+    return parse_u64_between(bytes_of(text), 1, TABLETS_COUNT, &count) ? count : 0;
 }
 
 /* Sends the reshard request, and returns the node's report. Returns NULL after reporting an error;

@@ -222,8 +222,6 @@ enum trilith_status cli_read_key(const struct cli *cli, const void *key, size_t 
 struct trilith_range cli_range(const struct cli *cli);
 /* Returns whether --prefix, --start, --end or --all was given. */
 bool cli_has_range(const struct cli *cli);
-/* Parses a decimal number from 1 to `most`, without a sign or spaces. */
-bool cli_parse_positive(const char *text, uint64_t most, uint64_t *out_value);
 
 /* Returns false if the rights have CLI_GRANTS_MAX prefixes already. */
 bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix, size_t bytes);

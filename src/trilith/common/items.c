@@ -1,6 +1,5 @@
 /* items.c - decodes the keys and values in responses: text, or base64 if they are not UTF-8. */
 
-#include <errno.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -83,14 +82,6 @@ bool cli_print_raw_key(const json_t *item, const char *verb)
     }
     free(key.data);
     return is_safe;
-}
-
-bool cli_parse_positive(const char *text, uint64_t most, uint64_t *out_value)
-{
-    errno = 0;
-    *out_value = strtoull(text, NULL, 10);
-    return errno == 0 && text[strspn(text, "0123456789")] == '\0' && *out_value >= 1 &&
-           *out_value <= most;
 }
 
 json_t *cli_take_page(struct trilith_response *response, enum trilith_status status,

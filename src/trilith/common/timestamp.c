@@ -8,6 +8,7 @@
 #include <time.h>
 
 #include "trilith/base/assert.h"
+#include "trilith/base/decimal.h"
 
 #define NUMBER_DIGITS_MAX 12 /* enough for the seconds up to the year 9999 */
 #define SECONDS_MAX INT64_C(253402300799)
@@ -32,10 +33,8 @@ static bool is_at_end(const char *at)
 /* Reads a number that has `least` to `most` digits. */
 static bool read_number(const char **at, int least, int most, int64_t *out_number)
 {
-    int count = 0;
-    for (*out_number = 0; count < most && isdigit((unsigned char)(*at)[count]); count++)
-        *out_number = 10 * *out_number + ((*at)[count] - '0');
-    if (count < least) return false;
+    size_t count = TL_MIN(strspn(*at, "0123456789"), (size_t)most);
+    if (count < (size_t)least || !parse_i64(bytes_make(*at, count), out_number)) return false;
     *at += count;
     return true;
 }

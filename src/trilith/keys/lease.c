@@ -8,6 +8,7 @@
 #include <time.h>
 
 #include "../common/cli.h"
+#include "trilith/base/decimal.h"
 
 #define PAUSE_MS 100u
 
@@ -189,7 +190,7 @@ int cli_lease(struct cli *cli)
     }
 
     uint64_t lease;
-    if (!cli_parse_positive(cli->args[1], INT64_MAX, &lease)) {
+    if (!parse_u64_between(bytes_of(cli->args[1]), 1, INT64_MAX, &lease)) {
         (void)fprintf(stderr,
                       "trilith: lease: an id is a number from 1 to %" PRId64 ", not \"%s\"\n",
                       INT64_MAX, cli->args[1]);
