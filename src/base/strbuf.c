@@ -1,10 +1,10 @@
 /* strbuf.c - a growable byte string. */
 
-#include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "trilith/base/ascii.h"
 #include "trilith/base/strbuf.h"
 
 #define CAPACITY_MIN 256u
@@ -63,12 +63,8 @@ void strbuf_clear(struct strbuf *text)
 
 void strbuf_add_escaped(struct strbuf *text, struct bytes bytes)
 {
-    for (size_t i = 0; i < bytes.count; i++) {
-        uint8_t byte = bytes.data[i];
-        if ((isalnum(byte) && byte < 0x80) || byte == '-' || byte == '_') {
-            strbuf_add_byte(text, byte);
-        } else {
-            strbuf_printf(text, "%%%02X", byte);
-        }
-    }
+    reserve(text, 3 * bytes.count);
+    char *end = percent_encode((char *)text->data + text->count, bytes, "-_");
+    *end = '\0';
+    text->count = (size_t)(end - (char *)text->data);
 }

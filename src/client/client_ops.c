@@ -6,32 +6,16 @@
 #include <string.h>
 
 #include "client_internal.h"
+#include "trilith/base/ascii.h"
 
 #define KV_PREFIX "/v1/kv/"
 #define KV_QUERY_PREFIX "/v1/kv/?key="
 #define HEADERS_MAX 6u
 
-static bool is_unreserved(uint8_t c)
-{
-    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-' ||
-           c == '_' || c == '.' || c == '~' || c == '/';
-}
-
 /* Percent-encodes the bytes into `at`, which must hold three times as many. Returns the end. */
 static char *client_escape(char *at, const void *bytes, size_t bytes_count)
 {
-    static const char hex[] = "0123456789ABCDEF";
-    for (size_t i = 0; i < bytes_count; i++) {
-        uint8_t c = ((const uint8_t *)bytes)[i];
-        if (is_unreserved(c)) {
-            *at++ = (char)c;
-        } else {
-            *at++ = '%';
-            *at++ = hex[c >> 4];
-            *at++ = hex[c & 15];
-        }
-    }
-    return at;
+    return percent_encode(at, bytes_make(bytes, bytes_count), "-_.~/");
 }
 
 /* Returns whether proxies and parsers of URLs leave the key unchanged in a path. They may resolve

@@ -7,7 +7,7 @@ if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_base
 tests_unit_test_base_SOURCES = tests/unit/base/test_address.c tests/unit/base/test_buf.c \
     tests/unit/base/test_codec.c tests/unit/base/test_crash_point.c tests/unit/base/test_error.c \
-    tests/unit/base/test_size.c tests/unit/base/test_decimal.c \
+    tests/unit/base/test_size.c tests/unit/base/test_decimal.c tests/unit/base/test_ascii.c \
     tests/unit/base/test_duration.c tests/unit/base/test_fault_command.c \
     tests/unit/base/test_hash.c tests/unit/base/test_histogram.c tests/unit/base/test_log.c \
     tests/unit/base/test_std_streams.c

@@ -1,4 +1,4 @@
-/* ascii.h - white space and hex digits, independent of the locale.
+/* ascii.h - white space, hex digits and percent escapes, independent of the locale.
  *
  * Thread:     pure.
  */
@@ -40,6 +40,25 @@ static inline void hex_format(const uint8_t *bytes, size_t count, char *out_text
         out_text[2 * i + 1] = digits[bytes[i] & 15];
     }
     out_text[2 * count] = '\0';
+}
+
+/* Writes the bytes with percent escapes for all but letters, digits and the characters of `plain`.
+ * `at` must hold three times as many bytes. Returns the end, and writes no NUL. */
+static inline char *percent_encode(char *at, struct bytes bytes, const char *plain)
+{
+    static const char digits[] = "0123456789ABCDEF";
+    for (size_t i = 0; i < bytes.count; i++) {
+        uint8_t c = bytes.data[i];
+        if ((c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
+            (c != '\0' && strchr(plain, c) != NULL)) {
+            *at++ = (char)c;
+        } else {
+            *at++ = '%';
+            *at++ = digits[c >> 4];
+            *at++ = digits[c & 15];
+        }
+    }
+    return at;
 }
 
 #endif
