@@ -29,6 +29,7 @@
 #include "data_dir_aside.h"
 #include "env/lmdb_env.h"
 #include "env/lmdb_library.h"
+#include "trilith/base/directory.h"
 #include "trilith/base/hash.h"
 #include "trilith/base/log.h"
 #include "trilith/store/table.h"
@@ -90,20 +91,13 @@ static enum tl_err join(const char *base, const char *name, char *out_path, size
     return TL_OK;
 }
 
-/* Flushes the open directory `fd`, and closes it. */
-static enum tl_err flush_opened(const char *path, int fd, struct tl_fault *fault)
-{
-    TL_ASSERT(fd >= 0);
-    int error = fsync(fd) == 0 ? 0 : errno;
-    (void)close(fd); /* opened for reading: no write can be lost */
-    return error == 0 ? TL_OK : fail(path, "fsync of the directory", error, fault);
-}
-
 /* Makes the names in a directory durable. */
 static enum tl_err flush_directory(const char *path, struct tl_fault *fault)
 {
-    int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    return fd < 0 ? fail_path(path, "open", errno, fault) : flush_opened(path, fd, fault);
+    bool was_opened;
+    int error = directory_flush(path, &was_opened);
+    if (!was_opened) return fail_path(path, "open", error, fault);
+    return error == 0 ? TL_OK : fail(path, "fsync of the directory", error, fault);
 }
 
 static enum tl_err flush_parent(const char *path, struct tl_fault *fault)
@@ -133,11 +127,10 @@ static enum tl_err flush_name(const char *part, struct tl_fault *fault)
     if (err != TL_OK) {
         return err;
     }
-    int fd = open(parent, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (fd < 0) {
-        return errno == EACCES ? TL_OK : fail(parent, "open", errno, fault);
-    }
-    return flush_opened(parent, fd, fault);
+    bool was_opened;
+    int error = directory_flush(parent, &was_opened);
+    if (error == 0 || (!was_opened && error == EACCES)) return TL_OK;
+    return fail(parent, was_opened ? "fsync of the directory" : "open", error, fault);
 }
 
 /* Creates and flushes the missing directories of the path, like mkdir -p. With is_new, which means

@@ -20,6 +20,7 @@
 #include <unistd.h>
 
 #include "env/lmdb_env.h"
+#include "trilith/base/directory.h"
 
 #define NAME_LOST_FOUND "lost+found" /* exists in the root of a mounted file system */
 #define NAME_NEW DATA_DIR_EXCHANGE "/" DATA_DIR_EXCHANGE_NEW
@@ -46,15 +47,6 @@ bool data_dir_is_store_file(const char *name)
     return true;
 }
 
-static int flush_folder(int fd, const char *path)
-{
-    int folder = openat(fd, path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (folder < 0) return errno;
-    int error = fsync(folder) == 0 ? 0 : errno;
-    (void)close(folder); /* opened for reading: no write can be lost */
-    return error;
-}
-
 /* Moves the files of a store durably. */
 static int move_files(int fd, const char *from, const char *to)
 {
@@ -70,8 +62,8 @@ static int move_files(int fd, const char *from, const char *to)
         free(entries[i]);
     }
     free(entries);
-    if (error == 0) error = flush_folder(fd, to);
-    return error == 0 ? flush_folder(fd, from) : error;
+    if (error == 0) error = directory_flush_at(fd, to);
+    return error == 0 ? directory_flush_at(fd, from) : error;
 }
 
 static int finish_move(int fd)
@@ -88,7 +80,7 @@ static int finish_exchange(int fd)
     if (error == 0 && renameat(fd, NAME_NEW, fd, NAME_NEW_PART) != 0) error = errno;
     if (error != 0 && error != ENOENT) return error;
 
-    error = flush_folder(fd, DATA_DIR_EXCHANGE);
+    error = directory_flush_at(fd, DATA_DIR_EXCHANGE);
     if (error == 0) error = move_files(fd, NAME_NEW_PART, ".");
     if (error != 0) return error;
 
@@ -96,7 +88,7 @@ static int finish_exchange(int fd)
     (void)snprintf(name, sizeof name, DATA_DIR_RECOVERY "/old-%lld", (long long)time(NULL));
     (void)mkdirat(fd, DATA_DIR_RECOVERY, DIRECTORY_MODE); /* The rename reports a failure. */
     if (renameat(fd, DATA_DIR_EXCHANGE, fd, name) != 0) return errno;
-    return flush_folder(fd, DATA_DIR_RECOVERY);
+    return directory_flush_at(fd, DATA_DIR_RECOVERY);
 }
 
 /* Calls `finish` between two flushes of the directory, if the folder `marker` exists. */
@@ -107,8 +99,9 @@ static enum tl_err finish_if_marked(const struct data_dir *dir, const char *mark
     int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC), error = 0;
     if (fd < 0) return lmdb_env_fail(errno, "open", path, UINT32_MAX, out_fault);
     if (faccessat(fd, marker, F_OK, 0) == 0) {
-        error = fsync(fd) == 0 ? finish(fd) : errno;
-        if (error == 0 && fsync(fd) != 0) error = errno;
+        error = directory_flush_fd(fd);
+        if (error == 0) error = finish(fd);
+        if (error == 0) error = directory_flush_fd(fd);
     } else if (errno != ENOENT) {
         error = errno;
     }
@@ -140,7 +133,7 @@ enum tl_err data_dir_exchange(const struct data_dir *dir, const char *work,
     char from[PATH_MAX], to[PATH_MAX];
     (void)snprintf(from, sizeof from, "%s/" DATA_DIR_EXCHANGE, work);
     (void)snprintf(to, sizeof to, "%s/" DATA_DIR_EXCHANGE, data_dir_path(dir));
-    int error = rename(from, to) == 0 ? flush_folder(AT_FDCWD, work) : errno;
+    int error = rename(from, to) == 0 ? directory_flush_at(AT_FDCWD, work) : errno;
     if (error != 0) return lmdb_env_fail(error, "rename", from, UINT32_MAX, out_fault);
     return data_dir_finish_exchange(dir, out_fault);
 }

@@ -15,6 +15,7 @@
 #include "data_dir_aside.h"
 #include "env/lmdb_env.h"
 #include "trilith/base/address.h"
+#include "trilith/base/directory.h"
 #include "trilith/store/data_dir.h"
 
 #define NAME_DIVERGED "diverged"
@@ -42,12 +43,6 @@ static int flush_and_close(int fd)
     return error;
 }
 
-static int flush_directory(const char *path)
-{
-    int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    return fd < 0 ? errno : flush_and_close(fd);
-}
-
 /* Writes and flushes a marker file. Returns 0 or an errno. An incomplete file after a crash is a
  * valid marker too, so no rename is needed. */
 static int write_file(const char *path, const char *text)
@@ -72,7 +67,7 @@ static int add_marker(const struct data_dir *dir, const char *name, const char *
         return ENAMETOOLONG;
     }
     int error = write_file(path, text);
-    return error != 0 ? error : flush_directory(data_dir_path(dir));
+    return error != 0 ? error : directory_flush(data_dir_path(dir), NULL);
 }
 
 enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group, raft_index index,
@@ -95,7 +90,7 @@ void data_dir_unmark_diverged(const struct data_dir *dir)
 {
     char path[PATH_MAX];
     if (marker_path(dir, NAME_DIVERGED, path) == TL_OK && unlink(path) == 0)
-        (void)flush_directory(data_dir_path(dir));
+        (void)directory_flush(data_dir_path(dir), NULL);
 }
 
 enum tl_err data_dir_mark_refused(const struct data_dir *dir, struct tl_fault *out_fault)
@@ -141,7 +136,7 @@ void data_dir_unmark_recovering(const struct data_dir *dir)
 {
     char path[PATH_MAX];
     if (marker_path(dir, NAME_RECOVERING, path) == TL_OK && unlink(path) == 0)
-        (void)flush_directory(data_dir_path(dir));
+        (void)directory_flush(data_dir_path(dir), NULL);
 }
 
 enum tl_err data_dir_check_recovered(const struct data_dir *dir, struct tl_fault *out_fault)
@@ -230,7 +225,7 @@ void data_dir_unmark_damaged(const char *path)
 {
     char mark[PATH_MAX];
     (void)snprintf(mark, sizeof mark, "%s/" NAME_DAMAGED, path);
-    if (unlink(mark) == 0) (void)flush_directory(path);
+    if (unlink(mark) == 0) (void)directory_flush(path, NULL);
 }
 
 void data_dir_former_members(const struct data_dir *dir, struct data_dir_members *out_members)
@@ -318,7 +313,7 @@ enum tl_err data_dir_mark_secured(const char *path, struct tl_fault *out_fault)
     char mark[PATH_MAX];
     (void)snprintf(mark, sizeof mark, "%s/" NAME_SECURED, path);
     int error = write_file(mark, "This node needs --secret-file.\n");
-    if (error == 0) error = flush_directory(path);
+    if (error == 0) error = directory_flush(path, NULL);
     if (error == 0) return TL_OK;
     tl_fault_set(out_fault, path, UINT32_MAX, 0, "marking the directory: %s", strerror(error));
     return lmdb_env_error(error);

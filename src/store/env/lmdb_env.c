@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "lmdb_page.h"
+#include "trilith/base/directory.h"
 
 #define META_VERSION 1u
 #define MAP_UNIT_BYTES 65536u /* a multiple of the page size of any machine */
@@ -440,13 +441,10 @@ enum tl_err lmdb_env_settle(const char *dir, uint32_t group, struct tl_fault *ou
 
 enum tl_err lmdb_env_sync_dir(const char *dir, uint32_t group, struct tl_fault *out_fault)
 {
-    int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (fd < 0) {
-        return lmdb_env_fail(errno, "open of the directory", dir, group, out_fault);
-    }
-    int rc = fsync(fd) == 0 ? 0 : errno;
-    (void)close(fd); /* for a directory, only the result of fsync matters */
-    return rc == 0 ? TL_OK : lmdb_env_fail(rc, "fsync of the directory", dir, group, out_fault);
+    bool was_opened;
+    int error = directory_flush(dir, &was_opened);
+    const char *call = was_opened ? "fsync of the directory" : "open of the directory";
+    return error == 0 ? TL_OK : lmdb_env_fail(error, call, dir, group, out_fault);
 }
 
 /* The buffers that one nested transaction frees. As many remain in the end. */

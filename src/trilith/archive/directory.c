@@ -14,6 +14,7 @@
 #include "destination.h"
 #include "../common/report.h"
 #include "../common/cli.h"
+#include "trilith/base/directory.h"
 
 #define WARNINGS_MAX 10u
 #define CACHED_BYTES_MAX (8u * 1024u * 1024u)
@@ -106,7 +107,8 @@ int directory_read(void *context)
 /* Flushes the names in a folder. Some network file systems cannot do that, and need not. */
 static bool flush_folder(int folder)
 {
-    return fsync(folder) == 0 || errno == EINVAL || errno == ENOTSUP;
+    errno = directory_flush_fd(folder); /* The callers report errno. */
+    return errno == 0 || errno == EINVAL || errno == ENOTSUP;
 }
 
 /* Gives a new file or folder to the owner of its parent, or to the group that may write to the

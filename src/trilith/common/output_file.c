@@ -13,6 +13,7 @@
 #include <unistd.h>
 
 #include "trilith/base/assert.h"
+#include "trilith/base/directory.h"
 
 #define OTHER_NAMES_MAX 10000u
 
@@ -195,11 +196,9 @@ static bool flush_and_close(struct output_file *file)
 static bool flush_directory(const struct output_file *file)
 {
     char space[PATH_MAX];
-    int fd = open(directory_of(file, space), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (fd < 0) return errno == EACCES || fail_errno(file);
-    bool is_ok = fsync(fd) == 0 || errno == EINVAL || fail_errno(file);
-    (void)close(fd);
-    return is_ok;
+    bool was_opened;
+    int error = directory_flush(directory_of(file, space), &was_opened);
+    return error == 0 || error == (was_opened ? EINVAL : EACCES) || fail(file, strerror(error));
 }
 
 /* Renames a file, but fails with EEXIST instead of replacing another one. */
