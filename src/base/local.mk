@@ -5,7 +5,7 @@ libbase_a_SOURCES = src/base/address.c src/base/assert.c src/base/buf.c src/base
     src/base/clock.c include/trilith/base/clock.h include/trilith/base/ascii.h \
     src/base/progress.c include/trilith/base/progress.h src/base/strbuf.c include/trilith/base/strbuf.h \
     src/base/hints.c include/trilith/base/hints.h \
-    src/base/variables.c include/trilith/base/variables.h \
+    src/base/variables.c include/trilith/base/variables.h include/trilith/base/option_table.h \
     src/base/current_entry.c include/trilith/base/current_entry.h \
     src/base/duration.c include/trilith/base/duration.h \
     src/base/config_file.c include/trilith/base/config_file.h \

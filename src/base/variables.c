@@ -2,21 +2,17 @@
 
 #include "trilith/base/variables.h"
 
+#include "trilith/base/option_table.h"
+
 #define PREFIX "TRILITH_"
+#define ID_TEXT(id, ...) #id,
 
 static const char *const names[] = {
-    /* The options of trilithd; a unit test compares them with its settings. */
-    "ADDRESS", "ALIAS", "ALLOW_ANY_FS", "ALLOW_CORE_DUMPS", "ALLOW_P384", "ALLOW_PLAIN_HTTP",
-    "AWAIT_RESTORE", "CHECK_CONFIG", "CLIENT_MEMORY", "CONFIG", "DATA_DIR", "DEFRAG_AFTER",
-    "ELECTION_TIMEOUT", "ENABLE_FAULT_INJECTION", "FLUSH_MEMORY", "HISTORY", "IDEMPOTENCY_RECORDS",
-    "JOIN", "LISTEN", "LIST_FORMAT", "LOG_FORMAT", "LOG_LEVEL", "LOG_RETAIN", "MAP_SIZE",
-    "MAX_REQUEST_SIZE", "MAX_TXN_OPS", "MAX_VALUE_SIZE", "METRICS_LISTEN", "NON_VOTING", "OPEN",
-    "PEER_LISTEN", "REMOVE_AFTER", "REPLACE_AFTER", "REPLICAS", "REQUEST_TIMEOUT", "SCRUB_INTERVAL",
-    "SECRET_FILE", "SHARDS", "SKIP_START_CHECK", "START_TIMEOUT", "TENTATIVE_WRITES", "TLS_CERT",
-    "TLS_CLIENT_CA", "TLS_KEY", "VIEW", "WATCH_PROGRESS_INTERVAL", "ZONE",
     /* The command line and scripts/lab use these. */
     "ALLOW_PLAIN_TOKEN", "CA", "CLIENT_CERT", "CLIENT_KEY", "ENDPOINTS", "FENCE", "SHELL_HISTORY",
-    "TOKEN_FILE", "BUILD", "LAB"};
+    "TOKEN_FILE", "BUILD", "LAB",
+    /* These are the options of trilithd. */
+    OPTION_TABLE_EACH(ID_TEXT)};
 
 /* Prefixes of further known names. The tests use TEST_, and Kubernetes sets the others for a
  * service with the name trilith. */

@@ -416,7 +416,7 @@ static void on_ready_watch(uv_check_t *handle)
     struct program *program = TL_CAST(program, handle->data, PROGRAM_MAGIC);
     const struct node *node = pump_node(program->pump);
     if (node_is_ready(node) || node_get_restore(node)->stage == RESTORE_RUNNING) {
-        heap_tune_for_serving(program->options.memory_divisor);
+        heap_tune_for_serving(program->options.node.limits_divisor);
         uv_close((uv_handle_t *)handle, NULL);
     }
 }
@@ -462,54 +462,27 @@ static void watch_heap(struct program *program)
 static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault)
 {
     const struct options *options = &program->options;
-    struct pump_options pump_options = {.peer_listen_port = options->peer_listen.port,
+    struct pump_options pump_options = {.node = options->node,
+                                        .peer_listen_port = options->peer_listen.port,
                                         .credentials = program->security.credentials,
                                         .on_storage_failure = record_failure};
     if (options->peer_listen.host[0] != '\0') {
         pump_options.peer_listen_host = options->peer_listen.host;
     }
 
-    node_options_init(&pump_options.node);
     pump_options.node.address = options->address;
     pump_options.node.peer_address = options->peer_address;
     pump_options.node.seeds = options->seeds;
     pump_options.node.seeds_count = options->seeds_count;
     pump_options.node.join = options->has_join ? &options->join : NULL;
-    pump_options.node.waits_to_be_added = options->waits_to_be_added;
-    pump_options.node.shards_count = (uint16_t)options->shards_count;
-    pump_options.node.replicas_count = (uint16_t)options->replicas_count;
     if (options->bootstrap_refusal[0] != '\0') {
         pump_options.node.bootstrap_refusal = options->bootstrap_refusal;
     }
 
     pump_options.node.data_dir = options->data_dir;
-    pump_options.node.allow_any_fs = options->allow_any_fs;
-    pump_options.node.idempotency_records = options->idempotency_records;
-    pump_options.node.has_tentative_writes = options->has_tentative_writes;
-    memcpy(pump_options.node.zone, options->zone, sizeof options->zone);
-    pump_options.node.is_non_voting = options->is_non_voting;
-    pump_options.node.replace_after_ns = options->replace_after_ns;
-    pump_options.node.remove_after_ns = options->remove_after_ns;
-    pump_options.node.awaits_restore = options->awaits_restore;
-
-    pump_options.node.flush_bytes = options->flush_bytes;
-    pump_options.node.small_flush_bytes = options->small_flush_bytes;
-    pump_options.node.election_timeout_ns = options->election_timeout_ns;
-    if (options->is_scripted) pump_options.node.patience_ns = 0;
-    pump_options.node.history_bytes = (size_t)options->history_bytes;
-    pump_options.node.history_extra_bytes = (size_t)options->history_extra_bytes;
-    pump_options.node.scrub_interval_ns = options->scrub_interval_ns;
-    pump_options.node.defrag_after_ns = options->defrag_after_ns;
-    pump_options.node.skips_start_check = options->skips_start_check;
-    pump_options.node.log_retain_bytes = options->log_retain_bytes;
     pump_options.node.log_map_bytes = options->maps.log_bytes;
     pump_options.node.table_map_bytes = options->maps.table_bytes;
     pump_options.node.map_headroom_bytes = options->maps.headroom_bytes;
-    pump_options.node.limits_divisor = options->memory_divisor;
-    pump_options.node.memtable_scale = options->memtable_scale;
-    pump_options.node.page_cache_bytes =
-        options->memory_bytes -
-        TL_MIN(options->memory_bytes, options_memory_needed_bytes(options, true));
 
     return pump_open(&pump_options, &program->loop, &program->pump, out_fault);
 }
@@ -517,29 +490,17 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
 static enum tl_err open_http(struct program *program, struct tl_fault *out_fault)
 {
     const struct options *options = &program->options;
-    struct http_server_options http_options = {.listen_host = options->listen.host,
-                                               .listen_port = options->listen.port,
-                                               .metrics_host = options->metrics_listen.host,
-                                               .metrics_port = options->metrics_listen.port,
-                                               .address = options->address,
-                                               .version = TL_VERSION,
-                                               .data_dir = options->data_dir,
-                                               .request_timeout_ns = options->request_timeout_ns,
-                                               .progress_interval_ns =
-                                                   options->progress_interval_ns,
-                                               .value_bytes_max = options->value_bytes_max,
-                                               .request_bytes_max = options->request_bytes_max,
-                                               .txn_ops_max = options->txn_ops_max,
-                                               .idempotency_records = options->idempotency_records,
-                                               .connections_max = connections_max(options),
-                                               .held_bytes_max = options->client_memory_bytes,
-                                               .has_fault_injection = options->has_fault_injection,
-                                               .has_string_lists = options->has_string_lists,
-                                               .credentials = program->security.credentials,
-                                               .allows_plain_http = options->allows_plain_http,
-                                               .aliases = program->security.aliases,
-                                               .aliases_count = options->aliases_count,
-                                               .accepts_any_host = options->accepts_any_host};
+    struct http_server_options http_options = options->http;
+    http_options.listen_host = options->listen.host;
+    http_options.listen_port = options->listen.port;
+    http_options.metrics_host = options->metrics_listen.host;
+    http_options.metrics_port = options->metrics_listen.port;
+    http_options.address = options->address;
+    http_options.version = TL_VERSION;
+    http_options.data_dir = options->data_dir;
+    http_options.connections_max = connections_max(options);
+    http_options.credentials = program->security.credentials;
+    http_options.aliases = program->security.aliases;
     return http_server_open(&http_options, &program->loop, program->pump, &program->http,
                             out_fault);
 }
@@ -563,7 +524,7 @@ static bool may_open(const struct options *options, char out_message[OPTIONS_MES
 static bool is_sharded(const struct options *options)
 {
     if (data_dir_is_created(options->data_dir)) return data_dir_has_tablets(options->data_dir);
-    return options->shards_count > 0 || options->replicas_count > 0;
+    return options->node.shards_count > 0 || options->node.replicas_count > 0;
 }
 
 /* Logs the sizes that were reduced for a small machine, and warns if the memory is too small. */
@@ -581,9 +542,9 @@ static void log_sizes(const struct options *options)
         log_event(LOG_LEVEL_INFO, "small_memory",
                   "limit=%lluMiB client_memory=%lluMiB flush_memory=%lluMiB history=%lluMiB "
                   "connections=%u",
-                  memory_mib, (unsigned long long)options->client_memory_bytes >> 20,
-                  (unsigned long long)options->flush_bytes >> 20,
-                  (unsigned long long)options->history_bytes >> 20, connections_max(options));
+                  memory_mib, (unsigned long long)options->http.held_bytes_max >> 20,
+                  (unsigned long long)options->node.flush_bytes >> 20,
+                  (unsigned long long)options->node.history_bytes >> 20, connections_max(options));
     }
 
     uint64_t needed_bytes = options_memory_needed_bytes(options, is_sharded(options));
@@ -603,8 +564,8 @@ static void log_client_defaults(const struct options *options)
     }
     if (options->defaults_variable == NULL) return;
     log_event(LOG_LEVEL_INFO, "client_defaults", "variable=%s tentative_writes=%s list_format=%s",
-              options->defaults_variable, options->has_tentative_writes ? "yes" : "no",
-              options->has_string_lists ? "string" : "array");
+              options->defaults_variable, options->node.has_tentative_writes ? "yes" : "no",
+              options->http.has_string_lists ? "string" : "array");
 }
 
 static void warn_of_unknown_variables(void)
@@ -618,7 +579,7 @@ static void warn_of_unknown_variables(void)
 
 static void enable_fault_injection(const struct program *program)
 {
-    if (!program->options.has_fault_injection) return;
+    if (!program->options.http.has_fault_injection) return;
     log_event(
         LOG_LEVEL_WARN, "fault_injection_enabled", "reason=\"anyone who %s can break this node\"",
         program->security.credentials != NULL ? "has an admin token" : "reaches the HTTP port");
@@ -873,7 +834,7 @@ static int finish_check(struct options *options)
                       fault.reason);
         return EXIT_USAGE;
     }
-    if (data_dir_check_path(options->data_dir, options->allow_any_fs, &fault) != TL_OK) {
+    if (data_dir_check_path(options->data_dir, options->node.allow_any_fs, &fault) != TL_OK) {
         (void)fprintf(stderr, "trilithd: --data-dir: %s: %s\n", fault.file, fault.reason);
         return EXIT_USAGE;
     }
@@ -915,7 +876,7 @@ int main(int argc, char **argv)
 
     backoff_init(options->data_dir);
     handle_signals(options);
-    heap_tune_for_opening(options->memory_divisor);
+    heap_tune_for_opening(options->node.limits_divisor);
     if (log_relay_start() != TL_OK) log_event(LOG_LEVEL_WARN, "no_log_relay", NULL);
 
     int code = run(&program);

@@ -1,4 +1,4 @@
-/* options.c - checks the settings: defaults, ranges, and dependencies between them. */
+/* options.c - parses the settings by their rows, and checks the dependencies between them. */
 
 #include "options_internal.h"
 
@@ -8,8 +8,8 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "trilith/wire/txn.h"
 #include "trilith/base/config_file.h"
+#include "trilith/base/decimal.h"
 #include "trilith/base/duration.h"
 #include "trilith/base/log.h"
 #include "trilith/store/view.h"
@@ -20,29 +20,17 @@
 #define TIB (1024 * GIB)
 
 #define STRING_LISTS_PORT 8080u /* the port that clients of the older /key-value-store API use */
-#define DAY_NS (UINT64_C(86400) * 1000000000)
-#define LOG_RETAIN_DEFAULT (128 * MIB)
-#define IDEMPOTENCY_RECORDS_DEFAULT 262144u
-#define CLIENT_MEMORY_DEFAULT (256 * MIB)
-#define CLIENT_MEMORY_MIN (32 * MIB) /* enough for the largest request and its response */
-#define FLUSH_MEMORY_DEFAULT (256 * MIB)
 #define FLUSH_MEMORY_SMALL (56 * MIB) /* the part of the default that is used under any load */
-#define FLUSH_MEMORY_MIN (16 * MIB)
-#define FLUSH_MEMORY_MAX (384 * MIB) /* LMDB keeps at most 512 MiB of dirty pages */
-#define HISTORY_DEFAULT (64 * MIB)
-#define HISTORY_MIN (16 * MIB) /* enough for the largest revision */
-#define HISTORY_MAX (1024 * GIB)
-#define HISTORY_MEMORY_SHARE 8u /* the fraction of the memory up to which the default grows */
-#define CLIENT_MEMORY_MAX (1024 * GIB)
-#define IDEMPOTENCY_RECORDS_MAX (16u * 1024u * 1024u)
-#define TABLE_MAP_MIN (64 * MIB) /* two memtables and the pages a flush replaces */
-#ifdef TL_SMALL_MAPS             /* sanitizers and valgrind shadow every mapped byte */
-#define TABLE_MAP_DEFAULT (4 * GIB)
+#define HISTORY_MEMORY_SHARE 8u       /* the fraction of the memory up to which the default grows */
+#ifdef TL_SMALL_MAPS                  /* sanitizers and valgrind shadow every mapped byte */
+#define TABLE_MAP_DEFAULT_MAX (4 * GIB)
 #define LOG_MAP_BYTES (4 * GIB)
+#define LOG_RETAIN_MAX "512MiB"
 #define MAP_HEADROOM_BYTES (1 * GIB)
 #else
-#define TABLE_MAP_DEFAULT (1 * TIB)
+#define TABLE_MAP_DEFAULT_MAX UINT64_MAX
 #define LOG_MAP_BYTES (64 * GIB)
+#define LOG_RETAIN_MAX "8GiB"
 /* The size of a map beyond its limit. It is far larger than the unflushed writes plus the pages
  * that flushes replace while the table is being copied, and costs only address space. */
 #define MAP_HEADROOM_BYTES (64 * GIB)
@@ -50,14 +38,11 @@
 /* A small address space reduces the headroom, the log's limit and the default of --map-size down to
  * this size. */
 #define REDUCED_MAP_MIN (1 * GIB)
-/* The largest --map-size. Six such maps fit into a 128 TiB address space despite other mappings. */
-#define TABLE_MAP_MAX (16 * TIB)
 /* The table space per idempotency record, including its queue entry and partly filled pages. */
 #define IDEMPOTENCY_RECORD_BYTES 256u
 /* The least ratio of the log's map to --log-retain. A snapshot keeps entries beyond the retention,
  * and LMDB reuses freed pages only after a delay. */
 #define LOG_MAP_FACTOR 8u
-#define LOG_RETAIN_MAX (LOG_MAP_BYTES / LOG_MAP_FACTOR)
 /* The largest divisor of the memory limits with which the queues still hold the largest entry. */
 #define MEMORY_DIVISOR_MAX 8u
 /* The memory that no option controls: a constant part, and a part for memtables and queues that is
@@ -68,115 +53,74 @@
  * memtable, and one in its log. */
 #define TABLET_VALUES_IN_MEMORY 4u
 
-struct unit {
-    const char *name;
-    uint64_t factor;
-};
-static const struct unit size_units[] = {
-    {"", 1}, {"KiB", KIB}, {"MiB", MIB}, {"GiB", GIB}, {"TiB", TIB}};
-static const struct unit plain_units[] = {{"", 1}};
+/* ---- numbers ---- */
 
-/* Parses digits followed by one of the units. Signs, spaces and fractions are refused. */
-static bool parse_quantity(const char *text, const struct unit *units, size_t units_count,
-                           uint64_t *out_value)
+/* Parses digits and an optional unit. Signs, spaces and fractions are refused. */
+static bool parse_size(struct bytes text, uint64_t *out_bytes)
 {
-    uint64_t value = 0;
-    const char *at = text;
-    for (; *at >= '0' && *at <= '9'; at++) {
-        if (__builtin_mul_overflow(value, 10u, &value) ||
-            __builtin_add_overflow(value, (uint64_t)(*at - '0'), &value)) {
-            return false;
-        }
-    }
-    if (at == text) {
-        return false;
-    }
+    static const struct {
+        const char *name;
+        uint64_t factor;
+    } units[] = {{"", 1}, {"KiB", KIB}, {"MiB", MIB}, {"GiB", GIB}, {"TiB", TIB}};
 
-    for (size_t i = 0; i < units_count; i++) {
-        if (strcmp(at, units[i].name) == 0) {
-            return !__builtin_mul_overflow(value, units[i].factor, out_value);
-        }
+    uint64_t number;
+    if (!parse_u64_prefix(&text, &number)) return false;
+    for (size_t i = 0; i < TL_COUNT_OF(units); i++) {
+        if (!bytes_equal(text, bytes_of(units[i].name))) continue;
+        return !__builtin_mul_overflow(number, units[i].factor, out_bytes);
     }
     return false;
 }
 
-static enum tl_err get_size(struct settings *settings, enum setting_id id, uint64_t value_default,
-                            uint64_t low, uint64_t high, uint64_t *out_value)
+/* Parses the text of a TIME, SIZE or COUNT. The only time that needs no unit is "0". */
+static bool parse_number(enum setting_kind kind, const char *text, uint64_t *out_value)
 {
-    const struct setting *setting = &settings->all[id];
-    uint64_t value = value_default;
-    if (setting->text != NULL &&
-        !parse_quantity(setting->text, size_units, TL_COUNT_OF(size_units), &value)) {
-        return settings_refuse(settings, "%s: \"%s\" is not a size (4096, 128MiB, 1GiB)",
-                               setting->source, setting->text);
-    }
-    if (value < low || value > high) {
-        return settings_refuse(settings, "%s: %s is not between %llu and %llu bytes",
-                               setting->source, setting->text, (unsigned long long)low,
-                               (unsigned long long)high);
-    }
-    *out_value = value;
-    return TL_OK;
+    if (kind == KIND_SIZE) return parse_size(bytes_of(text), out_value);
+    if (kind == KIND_COUNT) return parse_u64(bytes_of(text), out_value);
+
+    uint64_t ms;
+    bool has_unit = text[strspn(text, "0123456789")] != '\0';
+    return (has_unit || strcmp(text, "0") == 0) && duration_parse_ms(bytes_of(text), &ms) &&
+           !__builtin_mul_overflow(ms, 1000000u, out_value);
 }
 
-/* Checks that the idempotency records, which are rows of the table, cannot fill it on their own. */
-static enum tl_err check_records(struct settings *settings, const struct options *options)
+/* Returns the value of a default or a bound in the table. */
+static uint64_t number_of(enum setting_kind kind, const char *text)
 {
-    uint64_t bytes = (uint64_t)options->idempotency_records * IDEMPOTENCY_RECORD_BYTES;
-    if (bytes <= options->maps.table_bytes) {
+    uint64_t value = 0;
+    bool is_valid = parse_number(kind, text, &value);
+    TL_ASSERT(is_valid);
+    return value;
+}
+
+/* Parses a TIME, SIZE or COUNT and checks its bounds, or takes the default of its row. */
+static enum tl_err get_number(struct settings *settings, enum setting_id id, uint64_t *out_value)
+{
+    const struct setting_row *row = &setting_rows[id];
+    const char *source = settings->all[id].source, *text = settings->all[id].text;
+    unsigned long long low = number_of(row->kind, row->low_text);
+    unsigned long long high = number_of(row->kind, row->high_text);
+    if (text == NULL) {
+        *out_value = row->default_text != NULL ? number_of(row->kind, row->default_text) : 0;
+        TL_ASSERT(row->default_text == NULL || (*out_value >= low && *out_value <= high));
         return TL_OK;
     }
-    const struct setting *records = &settings->all[SETTING_IDEMPOTENCY_RECORDS];
-    const struct setting *map = &settings->all[SETTING_MAP_SIZE];
-    return settings_refuse(settings,
-                           "%s: %lu records take about %llu bytes, and the table is limited to "
-                           "%zu (%s)",
-                           records->text != NULL ? records->source : "--idempotency-records",
-                           (unsigned long)options->idempotency_records, (unsigned long long)bytes,
-                           options->maps.table_bytes,
-                           map->text != NULL ? map->source : "--map-size");
-}
 
-static enum tl_err get_time(struct settings *settings, enum setting_id id,
-                            uint64_t value_default_ns, uint64_t low_ns, uint64_t high_ns,
-                            uint64_t *out_value_ns)
-{
-    const struct setting *setting = &settings->all[id];
-    uint64_t value_ns = value_default_ns;
-    if (setting->text != NULL) {
-        uint64_t ms;
-        bool has_unit = setting->text[strspn(setting->text, "0123456789")] != '\0';
-        bool is_zero = strcmp(setting->text, "0") == 0;
-        if ((!has_unit && !is_zero) || !duration_parse_ms(bytes_of(setting->text), &ms) ||
-            __builtin_mul_overflow(ms, 1000000u, &value_ns)) {
-            return settings_refuse(settings, "%s: \"%s\" is not a time (500ms, 5s, 2m)",
-                                   setting->source, setting->text);
-        }
+    bool is_number = parse_number(row->kind, text, out_value);
+    if (is_number && *out_value >= low && *out_value <= high) return TL_OK;
+    if (row->kind == KIND_COUNT) {
+        return settings_refuse(settings, "%s: \"%s\" is not a number between %llu and %llu", source,
+                               text, low, high);
     }
 
-    if (value_ns < low_ns || value_ns > high_ns) {
-        return settings_refuse(settings, "%s: %s is not between %llu and %llu ms", setting->source,
-                               setting->text, (unsigned long long)(low_ns / 1000000u),
-                               (unsigned long long)(high_ns / 1000000u));
+    bool is_time = row->kind == KIND_TIME;
+    if (!is_number) {
+        return settings_refuse(settings, "%s: \"%s\" is not a %s", source, text,
+                               is_time ? "time (500ms, 5s, 2m)" : "size (4096, 128MiB, 1GiB)");
     }
-    *out_value_ns = value_ns;
-    return TL_OK;
-}
-
-static enum tl_err get_count(struct settings *settings, enum setting_id id, uint32_t value_default,
-                             uint32_t low, uint32_t high, uint32_t *out_value)
-{
-    const struct setting *setting = &settings->all[id];
-    uint64_t value = value_default;
-    if (setting->text != NULL &&
-        (!parse_quantity(setting->text, plain_units, TL_COUNT_OF(plain_units), &value) ||
-         value < low || value > high)) {
-        return settings_refuse(settings, "%s: \"%s\" is not a number between %lu and %lu",
-                               setting->source, setting->text, (unsigned long)low,
-                               (unsigned long)high);
-    }
-    *out_value = (uint32_t)value;
-    return TL_OK;
+    uint64_t unit = is_time ? 1000000u : 1;
+    return settings_refuse(settings, "%s: %s is not between %llu and %llu %s", source, text,
+                           low / unit, high / unit, is_time ? "ms" : "bytes");
 }
 
 /* ---- addresses ---- */
@@ -246,10 +190,7 @@ static bool parse_view_entry(struct bytes text, struct view_entry *out_entry)
         (void)text_format(port_text, sizeof port_text, "%.*s",
                           (int)TL_MIN(text.count - address_count - 1, sizeof port_text - 1),
                           (const char *)text.data + address_count + 1);
-        if (!parse_quantity(port_text, plain_units, TL_COUNT_OF(plain_units), &port) || port == 0 ||
-            port > UINT16_MAX) {
-            return false;
-        }
+        if (!parse_u64_between(bytes_of(port_text), 1, UINT16_MAX, &port)) return false;
         out_entry->peer_port = (uint32_t)port;
     }
     return true;
@@ -480,19 +421,13 @@ static enum tl_err get_join(struct settings *settings, struct options *options)
     return TL_OK;
 }
 
-/* Parses --shards and --replicas. Either option creates tablets, even for one shard. A node with
+/* Checks --shards and --replicas. Either option creates tablets, even for one shard. A node with
  * data ignores both, so an impossible combination is an error only for a node without data. */
-static enum tl_err get_shards(struct settings *settings, struct options *options)
+static enum tl_err check_shards(struct settings *settings, struct options *options)
 {
     const struct setting *shards = &settings->all[SETTING_SHARDS];
     const struct setting *replicas = &settings->all[SETTING_REPLICAS];
-    uint32_t count = 0;
-    enum tl_err err = get_count(settings, SETTING_SHARDS, 0, 1, TABLETS_COUNT, &count);
-    if (err == TL_OK) {
-        err =
-            get_count(settings, SETTING_REPLICAS, 0, 1, RAFT_MEMBERS_MAX, &options->replicas_count);
-    }
-    if (err != TL_OK) return err;
+    uint32_t count = options->node.shards_count;
 
     if (shards->text != NULL && replicas->text != NULL) {
         refuse_bootstrap(options, "%s: the number of shards follows from %s; give only one of them",
@@ -504,34 +439,22 @@ static enum tl_err get_shards(struct settings *settings, struct options *options
                          shards->source, (unsigned long)count, 2 * (unsigned long)count,
                          (unsigned long)options->seeds_count);
     }
-    if (count == 0 && options->replicas_count == 0 && options->seeds_count > RAFT_MEMBERS_MAX) {
+    if (count == 0 && options->node.replicas_count == 0 &&
+        options->seeds_count > RAFT_MEMBERS_MAX) {
         refuse_bootstrap(options, "%s: more than %u members need --shards or --replicas",
                          settings->all[SETTING_VIEW].source, RAFT_MEMBERS_MAX);
     }
 
-    options->shards_count = count;
-    options->waits_to_be_added =
+    options->node.waits_to_be_added =
         replicas->text != NULL && settings->all[SETTING_VIEW].text == NULL && !options->has_join;
     return TL_OK;
-}
-
-/* Parses a boolean option: yes, true, no or false. The default is no. */
-static enum tl_err get_flag(struct settings *settings, enum setting_id id, bool *out_is_set)
-{
-    const struct setting *setting = &settings->all[id];
-    const char *text = setting->text != NULL ? setting->text : "no";
-    if (config_parse_flag(text, out_is_set)) return TL_OK;
-    return settings_refuse(settings, "%s: \"%s\" is not yes, no, true or false", setting->source,
-                           text);
 }
 
 /* Members that fail together are found down some seconds apart. With a shorter --replace-after, the
  * first of them could be replaced before the failure is recognized as that of a zone. */
 #define REPLACE_AFTER_MIN_NS 5000000000ull
 
-/* Parses --zone, --non-voting and --replace-after. Scripts that set SOCKET_ADDRESS remove dead
- * nodes themselves, and expect the shards to stay unchanged until then. */
-static enum tl_err get_membership(struct settings *settings, struct options *options)
+static enum tl_err get_zone(struct settings *settings, struct options *options)
 {
     const struct setting *zone = &settings->all[SETTING_ZONE];
     if (zone->text != NULL && !zone_is_valid(bytes_of(zone->text))) {
@@ -541,41 +464,48 @@ static enum tl_err get_membership(struct settings *settings, struct options *opt
                                zone->source, zone->text, ZONE_BYTES_MAX - 1);
     }
     if (zone->text != NULL)
-        (void)text_format(options->zone, sizeof options->zone, "%s", zone->text);
+        (void)text_format(options->node.zone, sizeof options->node.zone, "%s", zone->text);
+    return TL_OK;
+}
 
-    enum tl_err err = get_flag(settings, SETTING_NON_VOTING, &options->is_non_voting);
-    if (err != TL_OK) return err;
-    if (options->is_non_voting && options->shards_count + options->replicas_count > 0) {
+static enum tl_err check_non_voting(struct settings *settings, struct options *options)
+{
+    if (options->node.is_non_voting &&
+        options->node.shards_count + options->node.replicas_count > 0) {
         refuse_bootstrap(options, "%s is only for a cluster without shards",
                          settings->all[SETTING_NON_VOTING].source);
     }
+    return TL_OK;
+}
 
-    const char *variable = settings->all[SETTING_ADDRESS].other_variable;
-    bool is_scripted = variable != NULL && strcmp(variable, "SOCKET_ADDRESS") == 0;
-    err = get_time(settings, SETTING_REPLACE_AFTER, is_scripted ? 0 : NODE_REPLACE_AFTER_NS, 0,
-                   365 * DAY_NS, &options->replace_after_ns);
-    if (err != TL_OK || options->replace_after_ns == 0) return err;
-    if (options->replace_after_ns >= REPLACE_AFTER_MIN_NS) return TL_OK;
+/* Checks --replace-after. Scripts that set SOCKET_ADDRESS remove dead nodes themselves, and expect
+ * the shards to stay unchanged until then, so their default is 0. */
+static enum tl_err check_replace_after(struct settings *settings, struct options *options)
+{
     const struct setting *after = &settings->all[SETTING_REPLACE_AFTER];
+    const char *variable = settings->all[SETTING_ADDRESS].other_variable;
+    if (after->text == NULL && variable != NULL && strcmp(variable, "SOCKET_ADDRESS") == 0)
+        options->node.replace_after_ns = 0;
+
+    if (options->node.replace_after_ns == 0) return TL_OK;
+    if (options->node.replace_after_ns >= REPLACE_AFTER_MIN_NS) return TL_OK;
     return settings_refuse(settings, "%s: \"%s\" is too short; give at least 5s, or 0 for never",
                            after->source, after->text);
 }
 
-/* Reads --remove-after. The options that it depends on must have their final values. */
-static enum tl_err get_remove_after(struct settings *settings, struct options *options)
+static enum tl_err check_remove_after(struct settings *settings, struct options *options)
 {
-    enum tl_err err =
-        get_time(settings, SETTING_REMOVE_AFTER, 0, 0, 365 * DAY_NS, &options->remove_after_ns);
-    if (err != TL_OK || options->remove_after_ns == 0) return err;
+    if (options->node.remove_after_ns == 0) return TL_OK;
 
     const struct setting *after = &settings->all[SETTING_REMOVE_AFTER];
-    if (options->has_tentative_writes) {
+    if (options->node.has_tentative_writes) {
         return settings_refuse(settings,
                                "%s cannot be used with tentative writes, because a dead member may "
                                "have the only copy of a write",
                                after->source);
     }
-    if (options->remove_after_ns >= TL_MAX(options->replace_after_ns, REPLACE_AFTER_MIN_NS))
+    if (options->node.remove_after_ns >=
+        TL_MAX(options->node.replace_after_ns, REPLACE_AFTER_MIN_NS))
         return TL_OK;
     return settings_refuse(
         settings,
@@ -613,7 +543,7 @@ static enum tl_err get_data_dir(struct settings *settings, struct options *optio
 
 /* Refuses a variable that would silently give a new node another directory, cluster or secret than
  * its file names. Images set variables, and the command line shares TRILITH_SECRET_FILE. */
-static void check_contradictions(const struct settings *settings, struct options *options)
+static enum tl_err check_contradictions(struct settings *settings, struct options *options)
 {
     static const enum setting_id ids[] = {SETTING_DATA_DIR, SETTING_VIEW, SETTING_JOIN,
                                           SETTING_SECRET_FILE};
@@ -622,49 +552,22 @@ static void check_contradictions(const struct settings *settings, struct options
         refuse_bootstrap(options, "%s contradicts %s; remove one of the two settings",
                          settings->all[ids[i]].source, settings->all[SETTING_CONFIG].text);
     }
+    return TL_OK;
 }
 
-static enum tl_err get_log_level(struct settings *settings, enum log_level *out_level)
+static enum tl_err get_log_level(struct settings *settings, struct options *options)
 {
     static const char *const names[] = {
         [LOG_LEVEL_INFO] = "info", [LOG_LEVEL_WARN] = "warn", [LOG_LEVEL_ERROR] = "error"};
     const struct setting *setting = &settings->all[SETTING_LOG_LEVEL];
-    for (*out_level = LOG_LEVEL_INFO; *out_level <= LOG_LEVEL_ERROR; (*out_level)++) {
-        if (setting->text == NULL || strcmp(setting->text, names[*out_level]) == 0) return TL_OK;
+    const char *text =
+        setting->text != NULL ? setting->text : setting_rows[SETTING_LOG_LEVEL].default_text;
+    for (enum log_level level = LOG_LEVEL_INFO; level <= LOG_LEVEL_ERROR; level++) {
+        options->log_level = level;
+        if (strcmp(text, names[level]) == 0) return TL_OK;
     }
     return settings_refuse(settings, "%s: \"%s\" is not info, warn or error", setting->source,
                            setting->text);
-}
-
-/* Parses an option whose value is either `usual`, the default, or `other`. */
-static enum tl_err get_word(struct settings *settings, enum setting_id id, const char *usual,
-                            const char *other, bool *out_is_other)
-{
-    const struct setting *setting = &settings->all[id];
-    *out_is_other = setting->text != NULL && strcmp(setting->text, other) == 0;
-    if (setting->text != NULL && !*out_is_other && strcmp(setting->text, usual) != 0) {
-        return settings_refuse(settings, "%s: \"%s\" is neither %s nor %s", setting->source,
-                               setting->text, usual, other);
-    }
-    return TL_OK;
-}
-
-static enum tl_err get_words(struct settings *settings, struct options *options)
-{
-    enum tl_err err = get_word(settings, SETTING_LOG_FORMAT, "text", "json", &options->is_log_json);
-    if (err == TL_OK) {
-        err =
-            get_word(settings, SETTING_LIST_FORMAT, "array", "string", &options->has_string_lists);
-    }
-    if (err == TL_OK) err = get_log_level(settings, &options->log_level);
-    if (err == TL_OK) err = get_flag(settings, SETTING_CHECK_CONFIG, &options->is_check_only);
-    if (err == TL_OK) err = get_flag(settings, SETTING_ALLOW_ANY_FS, &options->allow_any_fs);
-    if (err == TL_OK) err = get_flag(settings, SETTING_AWAIT_RESTORE, &options->awaits_restore);
-    if (err == TL_OK) {
-        err = get_flag(settings, SETTING_TENTATIVE_WRITES, &options->has_tentative_writes);
-    }
-    if (err != TL_OK) return err;
-    return get_flag(settings, SETTING_FAULT_INJECTION, &options->has_fault_injection);
 }
 
 /* ---- security ---- */
@@ -693,11 +596,11 @@ static enum tl_err get_aliases(struct settings *settings, struct options *option
         struct bytes text = bytes_make(at, strcspn(at, ","));
         at = at[text.count] == ',' ? at + text.count + 1 : NULL;
         if (bytes_equal(text, bytes_of("*"))) {
-            options->accepts_any_host = true;
-        } else if (options->aliases_count == OPTIONS_ALIASES_MAX) {
+            options->http.accepts_any_host = true;
+        } else if (options->http.aliases_count == OPTIONS_ALIASES_MAX) {
             return settings_refuse(settings, "%s: more than %u hosts", alias->source,
                                    OPTIONS_ALIASES_MAX);
-        } else if (!parse_alias(text, options->aliases[options->aliases_count++])) {
+        } else if (!parse_alias(text, options->aliases[options->http.aliases_count++])) {
             return settings_refuse(settings, "%s: \"%.*s\" is not a host name or an IP address",
                                    alias->source, (int)text.count, (const char *)text.data);
         }
@@ -705,28 +608,17 @@ static enum tl_err get_aliases(struct settings *settings, struct options *option
     return TL_OK;
 }
 
-/* Reads a flag that may be on only with --secret-file. */
-static enum tl_err get_security_flag(struct settings *settings, enum setting_id id, bool *out_is_on)
-{
-    enum tl_err err = get_flag(settings, id, out_is_on);
-    if (err != TL_OK || !*out_is_on || settings->all[SETTING_SECRET_FILE].text != NULL) return err;
-    return settings_refuse(settings, "%s: needs --secret-file", settings->all[id].source);
-}
-
-/* Reads --open. It is the default for the scripts of the older APIs, which pass no options. */
-static enum tl_err get_open(struct settings *settings, struct options *options)
+/* Checks --open. It is the default for the scripts of the older APIs, which pass no options. */
+static enum tl_err check_open(struct settings *settings, struct options *options)
 {
     const struct setting *open = &settings->all[SETTING_OPEN];
-    options->is_scripted = settings->is_scripted;
-    options->is_open = settings->is_scripted;
-    if (open->text == NULL) return TL_OK;
-    enum tl_err err = get_flag(settings, SETTING_OPEN, &options->is_open);
-    if (err != TL_OK || !options->is_open || !open->contradicts_file) return err;
+    if (open->text == NULL) options->is_open = settings->is_scripted;
+    if (!options->is_open || !open->contradicts_file) return TL_OK;
     return settings_refuse(settings, "%s differs from %s; remove one of the two settings",
                            open->source, settings->all[SETTING_CONFIG].text);
 }
 
-static enum tl_err get_security(struct settings *settings, struct options *options)
+static enum tl_err get_files(struct settings *settings, struct options *options)
 {
     const struct {
         enum setting_id id;
@@ -755,15 +647,7 @@ static enum tl_err get_security(struct settings *settings, struct options *optio
     if ((options->certificate_file[0] == '\0') != (options->key_file[0] == '\0')) {
         return settings_refuse(settings, "--tls-cert and --tls-key must be given together");
     }
-
-    enum tl_err err =
-        get_security_flag(settings, SETTING_ALLOW_PLAIN_HTTP, &options->allows_plain_http);
-    if (err == TL_OK) err = get_security_flag(settings, SETTING_ALLOW_P384, &options->allows_p384);
-    if (err == TL_OK) {
-        err = get_security_flag(settings, SETTING_ALLOW_CORE_DUMPS, &options->allows_core_dumps);
-    }
-    if (err == TL_OK) err = get_open(settings, options);
-    return err == TL_OK ? get_aliases(settings, options) : err;
+    return TL_OK;
 }
 
 /* ---- defaults and limits ---- */
@@ -771,146 +655,189 @@ static enum tl_err get_security(struct settings *settings, struct options *optio
 /* Changes some defaults if the address comes from SOCKET_ADDRESS or ip_port. Only deployment
  * scripts for /key-value-store and /kvs set these variables. They cannot pass options, so they get
  * the behavior that their clients expect. */
-static void set_client_defaults(const struct settings *settings, struct options *options)
+static enum tl_err set_client_defaults(struct settings *settings, struct options *options)
 {
+    /* The clients of a scripted node expect a response within a second. */
+    if (settings->is_scripted) options->node.patience_ns = 0;
+
     const char *variable = settings->all[SETTING_ADDRESS].other_variable;
-    if (variable == NULL) return;
+    if (variable == NULL) return TL_OK;
     options->defaults_variable = variable;
-    if (settings->all[SETTING_TENTATIVE_WRITES].text == NULL) options->has_tentative_writes = true;
+    if (settings->all[SETTING_TENTATIVE_WRITES].text == NULL)
+        options->node.has_tentative_writes = true;
     struct address address;
     enum tl_err err = address_parse(bytes_of(options->address), &address);
     TL_ASSERT(err == TL_OK);
     if (settings->all[SETTING_LIST_FORMAT].text == NULL) {
-        options->has_string_lists =
+        options->http.has_string_lists =
             strcmp(variable, "SOCKET_ADDRESS") == 0 && address.port == STRING_LISTS_PORT;
     }
+    return TL_OK;
 }
 
-/* Parses the memory options. Below OPTIONS_MEMORY_AMPLE_BYTES the defaults shrink in proportion.
- * Together they use less than half of the memory, which leaves the rest to the page cache. */
-static enum tl_err get_memory(struct settings *settings, struct options *options)
+/* Returns the value of a memory option if it is given, or else its default's share for a process
+ * with `memory_bytes`. */
+static uint64_t share_of(const struct settings *settings, enum setting_id id, uint64_t value_bytes,
+                         uint64_t memory_bytes)
 {
-    const struct {
-        enum setting_id id;
-        uint64_t ample_default, low, high;
-        uint64_t *out_bytes;
-    } sizes[] = {
-        {SETTING_CLIENT_MEMORY, CLIENT_MEMORY_DEFAULT, CLIENT_MEMORY_MIN, CLIENT_MEMORY_MAX,
-         &options->client_memory_bytes},
-        {SETTING_HISTORY, HISTORY_DEFAULT, HISTORY_MIN, HISTORY_MAX, &options->history_bytes},
-        {SETTING_FLUSH_MEMORY, FLUSH_MEMORY_DEFAULT, FLUSH_MEMORY_MIN, FLUSH_MEMORY_MAX,
-         &options->flush_bytes},
-    };
+    if (settings->all[id].text != NULL) return value_bytes;
+    uint64_t share_bytes = value_bytes * memory_bytes / OPTIONS_MEMORY_AMPLE_BYTES / MIB * MIB;
+    uint64_t low_bytes = number_of(KIND_SIZE, setting_rows[id].low_text);
+    return TL_MAX(share_bytes, low_bytes);
+}
 
+/* Shrinks the defaults of the memory options in proportion below OPTIONS_MEMORY_AMPLE_BYTES.
+ * Together they use less than half of the memory, which leaves the rest to the page cache. */
+static enum tl_err fit_memory(struct settings *settings, struct options *options)
+{
     uint64_t bytes = TL_MAX(TL_MIN(options->memory_bytes, OPTIONS_MEMORY_AMPLE_BYTES), MIB);
-    options->memory_divisor =
+    options->node.limits_divisor =
         (uint32_t)TL_MIN((OPTIONS_MEMORY_AMPLE_BYTES + bytes / 2) / bytes, MEMORY_DIVISOR_MAX);
+    options->http.held_bytes_max =
+        share_of(settings, SETTING_CLIENT_MEMORY, options->http.held_bytes_max, bytes);
+    options->node.history_bytes =
+        share_of(settings, SETTING_HISTORY, options->node.history_bytes, bytes);
+    options->node.flush_bytes =
+        share_of(settings, SETTING_FLUSH_MEMORY, options->node.flush_bytes, bytes);
 
-    enum tl_err err = TL_OK;
-    for (size_t i = 0; i < TL_COUNT_OF(sizes) && err == TL_OK; i++) {
-        uint64_t share = sizes[i].ample_default * bytes / OPTIONS_MEMORY_AMPLE_BYTES / MIB * MIB;
-        err = get_size(settings, sizes[i].id, TL_MAX(share, sizes[i].low), sizes[i].low,
-                       sizes[i].high, sizes[i].out_bytes);
-    }
-
-    options->small_flush_bytes = options->flush_bytes;
+    options->node.small_flush_bytes = options->node.flush_bytes;
     if (settings->all[SETTING_FLUSH_MEMORY].text == NULL)
-        options->small_flush_bytes = TL_MIN(options->flush_bytes, FLUSH_MEMORY_SMALL);
+        options->node.small_flush_bytes = TL_MIN(options->node.flush_bytes, FLUSH_MEMORY_SMALL);
 
-    uint64_t grown_bytes = TL_MIN(options->memory_bytes / HISTORY_MEMORY_SHARE, HISTORY_MAX);
-    if (settings->all[SETTING_HISTORY].text == NULL && grown_bytes > options->history_bytes)
-        options->history_extra_bytes = grown_bytes - options->history_bytes;
-    return err;
+    uint64_t high_bytes = number_of(KIND_SIZE, setting_rows[SETTING_HISTORY].high_text);
+    uint64_t grown_bytes = TL_MIN(options->memory_bytes / HISTORY_MEMORY_SHARE, high_bytes);
+    if (settings->all[SETTING_HISTORY].text == NULL && grown_bytes > options->node.history_bytes)
+        options->node.history_extra_bytes = grown_bytes - options->node.history_bytes;
+    return TL_OK;
 }
 
 /* Enlarges the memtables for as long as half of the memory is left for the page cache. */
 static void scale_memtables(struct options *options)
 {
-    options->memtable_scale = options->memory_divisor == 1 ? MEMTABLE_SCALE_MAX : 1;
-    while (options->memtable_scale > 1 &&
+    options->node.memtable_scale = options->node.limits_divisor == 1 ? MEMTABLE_SCALE_MAX : 1;
+    while (options->node.memtable_scale > 1 &&
            options_memory_needed_bytes(options, true) > options->memory_bytes / 2)
-        options->memtable_scale--;
+        options->node.memtable_scale--;
+
+    uint64_t needed_bytes = options_memory_needed_bytes(options, true);
+    options->node.page_cache_bytes =
+        options->memory_bytes - TL_MIN(options->memory_bytes, needed_bytes);
 }
 
-static enum tl_err get_maps(struct settings *settings, struct options *options)
+static enum tl_err set_maps(struct settings *settings, struct options *options)
 {
-    uint64_t table_bytes = 0;
-    enum tl_err err = get_size(settings, SETTING_LOG_RETAIN, LOG_RETAIN_DEFAULT, 0, LOG_RETAIN_MAX,
-                               &options->log_retain_bytes);
-    if (err == TL_OK) {
-        err = get_size(settings, SETTING_MAP_SIZE, TABLE_MAP_DEFAULT, TABLE_MAP_MIN, TABLE_MAP_MAX,
-                       &table_bytes);
-    }
+    TL_ASSERT(options->node.log_retain_bytes * LOG_MAP_FACTOR <= LOG_MAP_BYTES);
+    bool is_given = settings->all[SETTING_MAP_SIZE].text != NULL;
+    uint64_t table_bytes = options->maps.table_bytes;
+    if (!is_given) table_bytes = TL_MIN(table_bytes, TABLE_MAP_DEFAULT_MAX);
     table_bytes &= ~(uint64_t)0xffff; /* round down to a multiple of any page size */
     options->maps = (struct map_sizes){.table_bytes = table_bytes,
                                        .log_bytes = LOG_MAP_BYTES,
                                        .headroom_bytes = MAP_HEADROOM_BYTES};
-    bool is_given = settings->all[SETTING_MAP_SIZE].text != NULL;
     options->maps_min = (struct map_sizes){
         .table_bytes = is_given ? table_bytes : REDUCED_MAP_MIN,
-        .log_bytes = TL_MAX(options->log_retain_bytes * LOG_MAP_FACTOR, REDUCED_MAP_MIN),
+        .log_bytes = TL_MAX(options->node.log_retain_bytes * LOG_MAP_FACTOR, REDUCED_MAP_MIN),
         .headroom_bytes = REDUCED_MAP_MIN};
+    return TL_OK;
+}
+
+/* Checks that the idempotency records, which are rows of the table, cannot fill it on their own.
+ * The HTTP server gets the same limit as the node. */
+static enum tl_err check_records(struct settings *settings, struct options *options)
+{
+    options->http.idempotency_records = options->node.idempotency_records;
+    uint64_t bytes = (uint64_t)options->node.idempotency_records * IDEMPOTENCY_RECORD_BYTES;
+    if (bytes <= options->maps.table_bytes) {
+        return TL_OK;
+    }
+    const struct setting *records = &settings->all[SETTING_IDEMPOTENCY_RECORDS];
+    const struct setting *map = &settings->all[SETTING_MAP_SIZE];
+    return settings_refuse(settings,
+                           "%s: %lu records take about %llu bytes, and the table is limited to "
+                           "%zu (%s)",
+                           records->text != NULL ? records->source : "--idempotency-records",
+                           (unsigned long)options->node.idempotency_records,
+                           (unsigned long long)bytes, options->maps.table_bytes,
+                           map->text != NULL ? map->source : "--map-size");
+}
+
+/* ---- the table ---- */
+
+/* A row whose field is missing, or has a type that does not suit its kind, does not compile. */
+#define MEMBER(field) (((struct options *)NULL)->field)
+#define FIELD(field, ...)                            \
+    .field_offset = offsetof(struct options, field), \
+    .field_bytes = _Generic(MEMBER(field), __VA_ARGS__)
+#define BOOL_FIELD(field) FIELD(field, bool : sizeof(bool))
+#define TIME_FIELD(field) FIELD(field, uint64_t : 8)
+#define NUMBER_FIELD(field) FIELD(field, uint16_t : 2, uint32_t : 4, uint64_t : 8)
+#define RANGE(usual, low, high) .default_text = (usual), .low_text = (low), .high_text = (high)
+
+#define ROW(id, name_text, group_id, kind_id, argument_text, ...) \
+    {.variable = "TRILITH_" #id,                                  \
+     .name = (name_text),                                         \
+     .group = SETTINGS_##group_id,                                \
+     .kind = KIND_##kind_id,                                      \
+     .argument = (argument_text),                                 \
+     __VA_ARGS__},
+#define FLAG_ROW(id, name, group, field, ...) \
+    ROW(id, name, group, FLAG, "yes|no", BOOL_FIELD(field), .help = __VA_ARGS__)
+#define CHOICE_ROW(id, name, group, field, usual, other, ...)                                 \
+    ROW(id, name, group, CHOICE, usual "|" other, BOOL_FIELD(field), .default_text = (usual), \
+        .other_text = (other), .help = __VA_ARGS__)
+#define TIME_ROW(id, name, group, field, usual, low, high, ...)                    \
+    ROW(id, name, group, TIME, "TIME", TIME_FIELD(field), RANGE(usual, low, high), \
+        .help = __VA_ARGS__)
+#define SIZE_ROW(id, name, group, field, usual, low, high, ...)                      \
+    ROW(id, name, group, SIZE, "SIZE", NUMBER_FIELD(field), RANGE(usual, low, high), \
+        .help = __VA_ARGS__)
+#define COUNT_ROW(id, name, group, argument, field, usual, low, high, ...)              \
+    ROW(id, name, group, COUNT, argument, NUMBER_FIELD(field), RANGE(usual, low, high), \
+        .help = __VA_ARGS__)
+#define TEXT_ROW(id, name, group, argument, function, ...) \
+    ROW(id, name, group, TEXT, argument, .then = &(function), .help = __VA_ARGS__)
+
+const struct setting_row setting_rows[SETTINGS_COUNT] = {
+    OPTION_TABLE(FLAG_ROW, CHOICE_ROW, TIME_ROW, SIZE_ROW, COUNT_ROW, TEXT_ROW)};
+
+static enum tl_err get_flag(struct settings *settings, enum setting_id id, bool *out_is_on)
+{
+    const struct setting *setting = &settings->all[id];
+    if (!config_parse_flag(setting->text != NULL ? setting->text : "no", out_is_on)) {
+        return settings_refuse(settings, "%s: \"%s\" is not yes, no, true or false",
+                               setting->source, setting->text);
+    }
+    bool has_secret = settings->all[SETTING_SECRET_FILE].text != NULL;
+    if (!*out_is_on || !setting_rows[id].needs_secret || has_secret) return TL_OK;
+    return settings_refuse(settings, "%s: needs --secret-file", setting->source);
+}
+
+static enum tl_err get_choice(struct settings *settings, enum setting_id id, bool *out_is_other)
+{
+    const struct setting_row *row = &setting_rows[id];
+    const char *text = settings->all[id].text;
+    *out_is_other = text != NULL && strcmp(text, row->other_text) == 0;
+    if (text == NULL || *out_is_other || strcmp(text, row->default_text) == 0) return TL_OK;
+    return settings_refuse(settings, "%s: \"%s\" is neither %s nor %s", settings->all[id].source,
+                           text, row->default_text, row->other_text);
+}
+
+/* Sets the field of a row to the setting's value or to its default. */
+static enum tl_err set_field(struct settings *settings, enum setting_id id, struct options *options)
+{
+    const struct setting_row *row = &setting_rows[id];
+    void *field = (char *)options + row->field_offset;
+    if (row->kind == KIND_TEXT) return TL_OK;
+    if (row->kind == KIND_FLAG) return get_flag(settings, id, field);
+    if (row->kind == KIND_CHOICE) return get_choice(settings, id, field);
+
+    uint64_t value = 0;
+    enum tl_err err = get_number(settings, id, &value);
+    TL_ASSERT(number_of(row->kind, row->high_text) <= UINT64_MAX >> (64 - 8 * row->field_bytes));
+    if (row->field_bytes == 2) *(uint16_t *)field = (uint16_t)value;
+    if (row->field_bytes == 4) *(uint32_t *)field = (uint32_t)value;
+    if (row->field_bytes == 8) *(uint64_t *)field = value;
     return err;
-}
-
-/* A request of etcd's API becomes one log entry, and may consist of a single value. */
-static enum tl_err get_etcd_limits(struct settings *settings, struct options *options)
-{
-    uint64_t bytes = 0;
-    enum tl_err err = get_size(settings, SETTING_MAX_REQUEST_SIZE, OPTIONS_REQUEST_BYTES_DEFAULT,
-                               1024, OPTIONS_VALUE_BYTES_MAX, &bytes);
-    if (err != TL_OK) return err;
-    options->request_bytes_max = (uint32_t)bytes;
-    return get_count(settings, SETTING_MAX_TXN_OPS, TXN_LIST_MAX, 1, TXN_COMPOUND_LIST_MAX,
-                     &options->txn_ops_max);
-}
-
-static enum tl_err get_limits(struct settings *settings, struct options *options)
-{
-    uint64_t value_bytes_max = 0;
-    enum tl_err err = get_maps(settings, options);
-    if (err == TL_OK) err = get_memory(settings, options);
-    if (err == TL_OK) err = get_etcd_limits(settings, options);
-    if (err == TL_OK) {
-        err = get_size(settings, SETTING_MAX_VALUE_SIZE, MIB, 1, OPTIONS_VALUE_BYTES_MAX,
-                       &value_bytes_max);
-    }
-
-    if (err == TL_OK) {
-        err = get_time(settings, SETTING_REQUEST_TIMEOUT, 5000000000u, 10000000u, 3600000000000u,
-                       &options->request_timeout_ns);
-    }
-    if (err == TL_OK) {
-        err = get_time(settings, SETTING_WATCH_PROGRESS_INTERVAL, 30000000000u, 1000000000u, DAY_NS,
-                       &options->progress_interval_ns);
-    }
-    if (err == TL_OK) {
-        err = get_time(settings, SETTING_START_TIMEOUT, 60000000000u, 0, 3600000000000u,
-                       &options->start_timeout_ns);
-    }
-    if (err == TL_OK) {
-        err = get_time(settings, SETTING_ELECTION_TIMEOUT, 300000000u, 300000000u, 5000000000u,
-                       &options->election_timeout_ns);
-    }
-
-    if (err == TL_OK) {
-        err = get_time(settings, SETTING_SCRUB_INTERVAL, DAY_NS, 0, 365 * DAY_NS,
-                       &options->scrub_interval_ns);
-    }
-    if (err == TL_OK) {
-        err = get_flag(settings, SETTING_SKIP_START_CHECK, &options->skips_start_check);
-    }
-    if (err == TL_OK) {
-        err = get_time(settings, SETTING_DEFRAG_AFTER, 600000000000u, 0, 365 * DAY_NS,
-                       &options->defrag_after_ns);
-    }
-
-    if (err == TL_OK) {
-        err = get_count(settings, SETTING_IDEMPOTENCY_RECORDS, IDEMPOTENCY_RECORDS_DEFAULT, 1,
-                        IDEMPOTENCY_RECORDS_MAX, &options->idempotency_records);
-    }
-    options->value_bytes_max = (uint32_t)value_bytes_max;
-    return err == TL_OK ? check_records(settings, options) : err;
 }
 
 enum tl_err options_parse(int argc, char **argv, char *const *environment, uint64_t memory_bytes,
@@ -918,41 +845,18 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment, uint6
 {
     struct settings settings = {.message = out_message};
     struct options options = {.memory_bytes = memory_bytes};
+    node_options_init(&options.node);
     out_message[0] = '\0';
     enum tl_err err = settings_collect(&settings, argc, argv, environment);
     options.ignored_variable = settings.ignored_variable;
 
-    /* The order matters, because later steps use the address, the view and the shards. */
-    if (err == TL_OK) {
-        err = get_addresses(&settings, &options);
+    for (enum setting_id id = 0; id < SETTINGS_COUNT && err == TL_OK; id++) {
+        const struct setting_row *row = &setting_rows[id];
+        bool is_deferred = id + 1 < SETTINGS_COUNT && row[1].then == row->then;
+        err = set_field(&settings, id, &options);
+        if (err == TL_OK && row->then != NULL && !is_deferred) err = row->then(&settings, &options);
     }
-    if (err == TL_OK) {
-        err = get_join(&settings, &options);
-    }
-    if (err == TL_OK) {
-        err = get_shards(&settings, &options);
-    }
-    if (err == TL_OK) {
-        err = get_membership(&settings, &options);
-    }
-    if (err == TL_OK) {
-        check_contradictions(&settings, &options);
-        err = get_data_dir(&settings, &options);
-    }
-    if (err == TL_OK) {
-        err = get_words(&settings, &options);
-    }
-    if (err == TL_OK) {
-        err = get_security(&settings, &options);
-    }
-    if (err == TL_OK) {
-        set_client_defaults(&settings, &options);
-        err = get_limits(&settings, &options);
-    }
-    if (err == TL_OK) {
-        scale_memtables(&options);
-        err = get_remove_after(&settings, &options);
-    }
+    if (err == TL_OK) scale_memtables(&options);
 
     settings_clear(&settings);
     TL_ASSERT((err == TL_OK) == (out_message[0] == '\0'));
@@ -966,8 +870,9 @@ uint64_t options_memory_needed_bytes(const struct options *options, bool is_shar
 {
     uint64_t values_count = is_sharded ? TABLETS_COUNT * TABLET_VALUES_IN_MEMORY : 0;
     uint64_t scaled_bytes =
-        (uint64_t)(options->memtable_scale - 1) * (VIEW_FROZEN_MAX + 1) * MEMTABLE_BYTES_MAX;
-    return MEMORY_CONSTANT_BYTES + scaled_bytes + values_count * options->value_bytes_max +
-           MEMORY_DIVIDED_BYTES / options->memory_divisor + options->client_memory_bytes +
-           options->flush_bytes + options->history_bytes + options->history_extra_bytes;
+        (uint64_t)(options->node.memtable_scale - 1) * (VIEW_FROZEN_MAX + 1) * MEMTABLE_BYTES_MAX;
+    return MEMORY_CONSTANT_BYTES + scaled_bytes + values_count * options->http.value_bytes_max +
+           MEMORY_DIVIDED_BYTES / options->node.limits_divisor + options->http.held_bytes_max +
+           options->node.flush_bytes + options->node.history_bytes +
+           options->node.history_extra_bytes;
 }

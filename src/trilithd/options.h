@@ -1,7 +1,7 @@
 /* options.h - the options of the server, from command line, environment and file.
  *
- * Role:       The only module that contains names, defaults and ranges of options. It opens only
- *             the file named by --config, and resolves no names.
+ * Role:       Parses the options of option_table.h. It opens only the file named by --config, and
+ *             resolves no names.
  * Thread:     the main thread, before anything else runs.
  * Errors:     a sentence that names the source of the wrong value.
  */
@@ -11,10 +11,12 @@
 
 #include "trilith/base/address.h"
 #include "trilith/base/log.h"
+#include "trilith/http/http_server.h"
 #include "trilith/wire/genesis.h"
 
 #define OPTIONS_MESSAGE_BYTES 1024u
 #define OPTIONS_PATH_BYTES 4064u /* PATH_MAX, less the space for a name in the directory */
+/* The lint checks the manual against these two figures, and a unit test checks the rows. */
 #define OPTIONS_VALUE_BYTES_MAX (2u * 1024u * 1024u)
 #define OPTIONS_REQUEST_BYTES_DEFAULT (1536u * 1024u)
 #define OPTIONS_ALIASES_MAX 16u
@@ -29,6 +31,11 @@ struct map_sizes {
 };
 
 struct options {
+    /* The rows write directly into the options of the node and of the HTTP server. Their pointers,
+     * ports and map sizes are set when they are opened. */
+    struct node_options node;
+    struct http_server_options http;
+
     char address[ADDRESS_BYTES_MAX]; /* the address that clients and peers use */
     /* The address for peers. It is empty only if bootstrap_refusal is set. */
     char peer_address[ADDRESS_BYTES_MAX];
@@ -44,11 +51,6 @@ struct options {
     struct member seeds[SHARDED_MEMBERS_MAX]; /* the initial members; their store ids are zero */
     bool has_join;
     struct member join; /* the member named by --join; its store id is zero */
-    /* The values of --shards and --replicas; 0 if not given. Without either, a new cluster has no
-     * tablets. */
-    uint32_t shards_count;
-    uint32_t replicas_count;
-    bool waits_to_be_added; /* true if --replicas is given without --view and --join */
     char data_dir[OPTIONS_PATH_BYTES];
     /* These paths are "" if their option is not set. */
     char secret_file[OPTIONS_PATH_BYTES];
@@ -56,56 +58,22 @@ struct options {
     char key_file[OPTIONS_PATH_BYTES];
     char client_ca_file[OPTIONS_PATH_BYTES];
     bool is_open; /* true if the node may listen beyond loopback without a secret */
-    /* True if the variables of the older APIs start the node. The clients of such a node expect a
-     * response within a second. */
-    bool is_scripted;
-    bool allows_plain_http;
     bool allows_p384;
     bool allows_core_dumps;
-    uint32_t aliases_count;
     char aliases[OPTIONS_ALIASES_MAX][ADDRESS_HOST_BYTES_MAX]; /* IPv6 without brackets */
-    bool accepts_any_host;                                     /* true if an alias is "*" */
-    bool allow_any_fs;
-    bool has_fault_injection;
     /* The first variable of the older APIs (static) that is set but does not apply, or NULL. */
     const char *ignored_variable;
     /* "SOCKET_ADDRESS" or "ip_port" (static) if the address comes from that variable, which changes
-     * the defaults of the next two fields; otherwise NULL. */
+     * the defaults of --tentative-writes and --list-format; otherwise NULL. */
     const char *defaults_variable;
-    bool has_tentative_writes;
-    char zone[ZONE_BYTES_MAX];
-    bool is_non_voting;
-    uint64_t replace_after_ns;
-    uint64_t remove_after_ns;
-    bool awaits_restore;
-    uint64_t scrub_interval_ns;
-    uint64_t defrag_after_ns;
-    bool skips_start_check;
-    bool has_string_lists;
     bool is_log_json;
     enum log_level log_level;
     bool is_check_only; /* true with --check-config */
-    uint64_t log_retain_bytes;
     struct map_sizes maps;
     struct map_sizes maps_min; /* the sizes down to which machine_fit_maps() may reduce `maps` */
     bool has_reduced_maps;
-    uint64_t request_timeout_ns;
-    uint64_t progress_interval_ns;
     uint64_t start_timeout_ns;
-    uint64_t election_timeout_ns;
-    uint32_t value_bytes_max;
-    uint32_t request_bytes_max;
-    uint32_t txn_ops_max;
-    uint32_t idempotency_records;
-    uint64_t client_memory_bytes;
-    uint64_t history_bytes;
-    uint64_t history_extra_bytes; /* the further memory for events on demand; 0 with --history */
-    uint64_t flush_bytes;
-    /* the part of flush_bytes that is used under any load; all of it with --flush-memory */
-    uint64_t small_flush_bytes;
-    uint64_t memory_bytes;   /* the memory that the process may use */
-    uint32_t memory_divisor; /* the divisor of the limits that have no option; 1 to 8 */
-    uint32_t memtable_scale; /* the factor of the size of memtables; 1 to MEMTABLE_SCALE_MAX */
+    uint64_t memory_bytes; /* the memory that the process may use */
 };
 
 /* Reads all sources, in ascending order of precedence: file, other variables (SOCKET_ADDRESS and

@@ -9,57 +9,49 @@
 #define TL_TRILITHD_OPTIONS_INTERNAL_H
 
 #include "options.h"
+#include "trilith/base/option_table.h"
 
-enum setting_id {
-    SETTING_ADDRESS,
-    SETTING_VIEW,
-    SETTING_LISTEN,
-    SETTING_PEER_LISTEN,
-    SETTING_METRICS_LISTEN,
-    SETTING_DATA_DIR,
-    SETTING_SHARDS,
-    SETTING_REPLICAS,
-    SETTING_JOIN,
-    SETTING_ZONE,
-    SETTING_NON_VOTING,
-    SETTING_REPLACE_AFTER,
-    SETTING_REMOVE_AFTER,
-    SETTING_AWAIT_RESTORE,
-    SETTING_SECRET_FILE,
-    SETTING_OPEN,
-    SETTING_ALIAS,
-    SETTING_TLS_CERT,
-    SETTING_TLS_KEY,
-    SETTING_TLS_CLIENT_CA,
-    SETTING_ALLOW_PLAIN_HTTP,
-    SETTING_ALLOW_P384,
-    SETTING_ALLOW_CORE_DUMPS,
-    SETTING_CONFIG,
-    SETTING_CHECK_CONFIG,
-    SETTING_LOG_RETAIN,
-    SETTING_MAP_SIZE,
-    SETTING_SCRUB_INTERVAL,
-    SETTING_SKIP_START_CHECK,
-    SETTING_DEFRAG_AFTER,
-    SETTING_REQUEST_TIMEOUT,
-    SETTING_WATCH_PROGRESS_INTERVAL,
-    SETTING_START_TIMEOUT,
-    SETTING_ELECTION_TIMEOUT,
-    SETTING_MAX_VALUE_SIZE,
-    SETTING_MAX_REQUEST_SIZE,
-    SETTING_MAX_TXN_OPS,
-    SETTING_CLIENT_MEMORY,
-    SETTING_HISTORY,
-    SETTING_FLUSH_MEMORY,
-    SETTING_IDEMPOTENCY_RECORDS,
-    SETTING_LOG_FORMAT,
-    SETTING_LOG_LEVEL,
-    SETTING_LIST_FORMAT,
-    SETTING_TENTATIVE_WRITES,
-    SETTING_ALLOW_ANY_FS,
-    SETTING_FAULT_INJECTION,
-    SETTINGS_COUNT
+#define SETTING_ID(id, ...) SETTING_##id,
+enum setting_id { OPTION_TABLE_EACH(SETTING_ID) SETTINGS_COUNT };
+
+/* The headings of the help, in their order. */
+enum setting_group {
+    SETTINGS_ESSENTIAL = 1,
+    SETTINGS_NETWORK,
+    SETTINGS_MEMBERS,
+    SETTINGS_SECURITY,
+    SETTINGS_STORAGE,
+    SETTINGS_TIMING,
+    SETTINGS_LIMITS,
+    SETTINGS_LOGGING,
+    SETTINGS_OLDER_APIS,
+    SETTINGS_TESTS,
 };
+
+enum setting_kind { KIND_FLAG, KIND_CHOICE, KIND_TIME, KIND_SIZE, KIND_COUNT, KIND_TEXT };
+
+struct settings;
+
+/* A row of OPTION_TABLE, which explains the columns. */
+struct setting_row {
+    enum setting_kind kind;
+    enum setting_group group;
+    const char *name;
+    const char *variable; /* the TRILITH_ variable */
+    const char *argument; /* the value's name in the help */
+    const char *help;
+    const char *default_text, *low_text, *high_text; /* NULL if the row has none */
+    const char *other_text;                          /* the second word of a CHOICE */
+    size_t field_offset, field_bytes;                /* the field in struct options */
+
+    /* The remaining members are optional. */
+    const char *variables[2]; /* alternatives to TRILITH_NAME; the second takes precedence */
+    bool needs_secret;        /* true if the flag may be on only with --secret-file */
+    /* The function that runs after the field is set, or that parses a TEXT. If consecutive rows
+     * have the same function, it runs only for the last of them. */
+    enum tl_err (*then)(struct settings *settings, struct options *options);
+};
+extern const struct setting_row setting_rows[SETTINGS_COUNT];
 
 /* A later source replaces an earlier one. */
 enum setting_rank { SETTING_UNSET, SETTING_FILE, SETTING_OTHER, SETTING_VARIABLE, SETTING_OPTION };
@@ -86,9 +78,6 @@ struct settings {
 
 TL_MUST_CHECK enum tl_err settings_collect(struct settings *settings, int argc, char **argv,
                                            char *const *environment);
-#define SETTING_VARIABLE_BYTES 64u
-/* Returns the name of the setting's TRILITH_ variable. */
-void settings_name_variable(enum setting_id id, char out_variable[SETTING_VARIABLE_BYTES]);
 void settings_clear(struct settings *settings);
 
 /* Writes the message, unless there is one already, and returns TL_ERR_INVALID. */

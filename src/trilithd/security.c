@@ -52,7 +52,7 @@ static void describe_files(struct security *security)
         .hosts_count = 1,
         .allows_p384 = options->allows_p384,
     };
-    for (uint32_t i = 0; i < options->aliases_count; i++) {
+    for (uint32_t i = 0; i < options->http.aliases_count; i++) {
         security->aliases[i] = options->aliases[i];
         files->hosts[files->hosts_count++] = options->aliases[i];
     }

@@ -13,259 +13,7 @@
 
 #define OPTION_KEY_USAGE 0x100
 #define OPTION_KEY_FIRST 0x101 /* above all characters, because no setting has a short name */
-
-static const struct {
-    const char *name;
-    const char *argument;     /* NULL for a flag, whose argument is optional */
-    const char *variables[2]; /* alternatives to TRILITH_NAME; the second takes precedence */
-    const char *help;
-} table[SETTINGS_COUNT] = {
-    [SETTING_ADDRESS] = {"address",
-                         "HOST:PORT",
-                         {"ip_port", "SOCKET_ADDRESS"},
-                         "Address of this node for clients and peers"},
-    [SETTING_VIEW] = {"view",
-                      "HOST:PORT[/PEERPORT],...",
-                      {"VIEW", NULL},
-                      "Initial members, including this node; the same list on every "
-                      "node (default: a cluster of only this node)"},
-    [SETTING_LISTEN] = {"listen",
-                        "HOST:PORT|IP",
-                        {NULL, NULL},
-                        "Where to listen for HTTP. With a host name, the node listens on all local "
-                        "addresses of that name. An IP address without a port uses the port of "
-                        "--address (default: --address)"},
-    [SETTING_PEER_LISTEN] = {"peer-listen",
-                             "HOST:PORT",
-                             {NULL, NULL},
-                             "Where to listen for other nodes (default: the host of "
-                             "--address, with its port + 10000)"},
-    [SETTING_METRICS_LISTEN] = {"metrics-listen",
-                                "HOST:PORT",
-                                {NULL, NULL},
-                                "Where to serve metrics and health checks to anyone, without TLS "
-                                "or tokens (default: nowhere)"},
-    [SETTING_DATA_DIR] = {"data-dir",
-                          "DIR",
-                          {NULL, NULL},
-                          "Directory for the node's data (./data/HOST_PORT)"},
-    [SETTING_SHARDS] = {"shards",
-                        "N",
-                        {"SHARD_COUNT", NULL},
-                        "Form a cluster with N shards, from 1 to 24. With more than one shard, "
-                        "each needs two nodes. You can change the number later. Such a cluster "
-                        "does not serve etcd's API, even with one shard"},
-    [SETTING_REPLICAS] =
-        {"replicas",
-         "K",
-         {"K", NULL},
-         "Form a cluster whose shards have at most K nodes each, so that the number of shards "
-         "follows the number of nodes; use this instead of --shards. "
-         "Without --view and --join, the node waits to be added to a "
-         "running cluster"},
-    [SETTING_JOIN] =
-        {"join",
-         "HOST:PORT[/PEERPORT]",
-         {NULL, NULL},
-         "Join a running cluster through one of its members; use this instead of --view"},
-    [SETTING_ZONE] = {"zone",
-                      "NAME",
-                      {NULL, NULL},
-                      "The data centre, rack or machine of this node. Replicas are placed so that "
-                      "the loss of one zone stops no shard (default: a zone of its own)"},
-    [SETTING_NON_VOTING] = {"non-voting",
-                            NULL,
-                            {NULL, NULL},
-                            "Keep a copy of all data without voting, for example to serve local "
-                            "reads and watches at another site. Not available with shards"},
-    [SETTING_REPLACE_AFTER] =
-        {"replace-after",
-         "TIME",
-         {NULL, NULL},
-         "In a cluster with shards, replace a member that has been down or unhealthy for this "
-         "long. 0 turns replacement off. In any cluster, 0 also stops new nodes from taking over "
-         "the votes of dead ones (10m; 0 "
-         "with SOCKET_ADDRESS)"},
-    [SETTING_REMOVE_AFTER] =
-        {"remove-after",
-         "TIME",
-         {NULL, NULL},
-         "Remove a member that has lost its vote and has been down for this long. The time must be "
-         "at least --replace-after; 0 turns removal off (0)"},
-    [SETTING_AWAIT_RESTORE] = {"await-restore",
-                               NULL,
-                               {NULL, NULL},
-                               "Serve no keys until `trilith restore` has filled the new cluster. "
-                               "After that, the option has no effect"},
-    [SETTING_SECRET_FILE] = {"secret-file",
-                             "FILE",
-                             {NULL, NULL},
-                             "The cluster's secret, created by `trilith init`. With it, "
-                             "both ports use TLS and clients need tokens. Without it, "
-                             "the node listens only on loopback, unless you give --open"},
-    [SETTING_OPEN] = {"open",
-                      NULL,
-                      {NULL, NULL},
-                      "Let a node without a secret listen beyond loopback, where anyone who "
-                      "reaches it can read and change all data"},
-    [SETTING_ALIAS] = {"alias",
-                       "HOST,...",
-                       {NULL, NULL},
-                       "Additional names or IP addresses by which clients reach this "
-                       "node; * lets a node without a secret accept any Host header"},
-    [SETTING_TLS_CERT] =
-        {"tls-cert",
-         "FILE",
-         {NULL, NULL},
-         "PEM certificate chain for clients (default: a certificate derived from the secret)"},
-    [SETTING_TLS_KEY] = {"tls-key", "FILE", {NULL, NULL}, "PEM key of --tls-cert"},
-    [SETTING_TLS_CLIENT_CA] =
-        {"tls-client-ca",
-         "FILE",
-         {NULL, NULL},
-         "PEM certificates of the CAs whose client certificates are accepted instead of tokens. A "
-         "client that logs in with a password over TLS must then present such a certificate too"},
-    [SETTING_ALLOW_PLAIN_HTTP] =
-        {"allow-plain-http",
-         NULL,
-         {NULL, NULL},
-         "Accept clients without TLS, such as a proxy; they still need tokens"},
-    [SETTING_ALLOW_P384] =
-        {"allow-p384",
-         NULL,
-         {NULL, NULL},
-         "Accept P-384 for the key exchanges of clients; such handshakes take more CPU time"},
-    [SETTING_ALLOW_CORE_DUMPS] =
-        {"allow-core-dumps",
-         NULL,
-         {NULL, NULL},
-         "Allow core dumps of a node with --secret-file; they contain the secret and tokens"},
-    [SETTING_CONFIG] = {"config",
-                        "FILE",
-                        {NULL, NULL},
-                        "Configuration file with lines of the form OPTION = VALUE"},
-    [SETTING_CHECK_CONFIG] = {"check-config",
-                              NULL,
-                              {NULL, NULL},
-                              "Check the options and the files that they name, then exit: 0 "
-                              "if they are valid, otherwise 2"},
-    [SETTING_LOG_RETAIN] = {"log-retain",
-                            "SIZE",
-                            {NULL, NULL},
-                            "Amount of Raft log to keep, so that a lagging node can catch "
-                            "up without a snapshot (128MiB)"},
-    [SETTING_MAP_SIZE] = {"map-size",
-                          "SIZE",
-                          {NULL, NULL},
-                          "Maximum size of each table, at most 16TiB (1TiB, or what fits into the "
-                          "address space)"},
-    [SETTING_SCRUB_INTERVAL] = {"scrub-interval",
-                                "TIME",
-                                {NULL, NULL},
-                                "Time between two background checks of all stored data; 0s "
-                                "disables them (24h)"},
-    [SETTING_SKIP_START_CHECK] = {"skip-start-check",
-                                  NULL,
-                                  {NULL, NULL},
-                                  "Do not read and verify the tables after the start"},
-    [SETTING_DEFRAG_AFTER] = {"defrag-after",
-                              "TIME",
-                              {NULL, NULL},
-                              "Rewrite a table once most of its pages have been free for this "
-                              "long; 0 turns this off (10m)"},
-    [SETTING_REQUEST_TIMEOUT] =
-        {"request-timeout",
-         "TIME",
-         {NULL, NULL},
-         "How long a request may take before the node responds with an error (5s)"},
-    [SETTING_WATCH_PROGRESS_INTERVAL] = {"watch-progress-interval",
-                                         "TIME",
-                                         {NULL, NULL},
-                                         "How often an idle watch of etcd's API gets a "
-                                         "notification, if it has set progress_notify (30s)"},
-    [SETTING_START_TIMEOUT] =
-        {"start-timeout",
-         "TIME",
-         {NULL, NULL},
-         "How long startup waits for the secret file, the node's name "
-         "and address, its ports and its data directory. After repeated storage failures, the node "
-         "also delays its start by up to this time. 0s disables both "
-         "the wait and the delay (60s)"},
-    [SETTING_ELECTION_TIMEOUT] =
-        {"election-timeout",
-         "TIME",
-         {NULL, NULL},
-         "How long followers wait to hear from the leader before they start an election, from "
-         "300ms to 5s. Raise it on slow networks (300ms)"},
-    [SETTING_MAX_VALUE_SIZE] = {"max-value-size",
-                                "SIZE",
-                                {NULL, NULL},
-                                "Maximum size of a value, at most 2MiB (1MiB)"},
-    [SETTING_MAX_REQUEST_SIZE] =
-        {"max-request-size",
-         "SIZE",
-         {NULL, NULL},
-         "Maximum size of a request of etcd's API, from 1KiB to 2MiB (1536KiB)"},
-    [SETTING_MAX_TXN_OPS] = {"max-txn-ops",
-                             "N",
-                             {NULL, NULL},
-                             "How many comparisons a transaction of etcd's API may contain, and "
-                             "how many operations in each branch; at most 1024 (128)"},
-    [SETTING_CLIENT_MEMORY] = {"client-memory",
-                               "SIZE",
-                               {NULL, NULL},
-                               "Memory limit for incomplete request bodies and unsent "
-                               "responses (256MiB)"},
-    [SETTING_HISTORY] = {"history",
-                         "SIZE",
-                         {NULL, NULL},
-                         "Memory for the recent changes from which watches resume, at least 16MiB "
-                         "(64MiB; it grows on demand to hold up to ten minutes of changes, using "
-                         "at most an eighth of the memory)"},
-    [SETTING_FLUSH_MEMORY] =
-        {"flush-memory",
-         "SIZE",
-         {NULL, NULL},
-         "Memory for the changed pages of the tables while they are flushed to disk, from 16MiB to "
-         "384MiB. More memory speeds up large tables (56MiB, and up to 256MiB "
-         "if the load needs it)"},
-    [SETTING_IDEMPOTENCY_RECORDS] =
-        {"idempotency-records",
-         "N",
-         {NULL, NULL},
-         "Number of sessions and single Idempotency-Keys to remember; the "
-         "largest value among the members applies (262144)"},
-    [SETTING_LOG_FORMAT] = {"log-format",
-                            "text|json",
-                            {NULL, NULL},
-                            "Format of the log on standard error (text)"},
-    [SETTING_LOG_LEVEL] = {"log-level",
-                           "info|warn|error",
-                           {NULL, NULL},
-                           "Lowest severity that is logged (info)"},
-    [SETTING_LIST_FORMAT] = {"list-format",
-                             "array|string",
-                             {NULL, NULL},
-                             "Format of lists and shard ids in the /key-value-store API; "
-                             "older clients need string (array)"},
-    [SETTING_TENTATIVE_WRITES] = {"tentative-writes",
-                                  NULL,
-                                  {NULL, NULL},
-                                  "Let /key-value-store and /kvs accept writes without a "
-                                  "quorum. Only this node stores them until a quorum returns, "
-                                  "and conflicting ones are then dropped"},
-    [SETTING_ALLOW_ANY_FS] = {"allow-any-fs",
-                              NULL,
-                              {NULL, NULL},
-                              "Accept a data directory on a file system where fsync does "
-                              "not guarantee durability (tmpfs, overlay, FUSE, NFS); for "
-                              "tests only"},
-    [SETTING_FAULT_INJECTION] = {"enable-fault-injection",
-                                 NULL,
-                                 {NULL, NULL},
-                                 "Allow clients to inject faults into this node; for "
-                                 "experiments and tests only"},
-};
+#define HINTED_OPTION_BYTES 64u
 
 enum tl_err settings_refuse(struct settings *settings, const char *format, ...)
 {
@@ -306,53 +54,62 @@ static void set_borrowed(struct settings *settings, size_t id, enum setting_rank
 
 /* ---- command line ---- */
 
-/* The help shows these settings first. */
-static const enum setting_id essentials[] = {
-    SETTING_ADDRESS,     SETTING_VIEW,   SETTING_JOIN,        SETTING_DATA_DIR,
-    SETTING_SECRET_FILE, SETTING_CONFIG, SETTING_CHECK_CONFIG};
-
-/* The other groups of the help. A group ends where the next one begins in enum setting_id. */
-static const char *const headings[SETTINGS_COUNT] = {
-    [SETTING_LISTEN] = "Network:",
-    [SETTING_SHARDS] = "Shards and members:",
-    [SETTING_OPEN] = "Security:",
-    [SETTING_LOG_RETAIN] = "Storage:",
-    [SETTING_REQUEST_TIMEOUT] = "Timing:",
-    [SETTING_MAX_VALUE_SIZE] = "Limits and memory:",
-    [SETTING_LOG_FORMAT] = "Logging:",
-    [SETTING_LIST_FORMAT] = "The older APIs:",
-    [SETTING_ALLOW_ANY_FS] = "Tests and experiments:",
-};
-
 static const struct argp_option fixed_options[] = {
-    {.doc = "Essential options:", .group = 1},
+    {.doc = "Essential options:", .group = SETTINGS_ESSENTIAL},
+    {.doc = "Network:", .group = SETTINGS_NETWORK},
+    {.doc = "Shards and members:", .group = SETTINGS_MEMBERS},
+    {.doc = "Security:", .group = SETTINGS_SECURITY},
+    {.doc = "Storage:", .group = SETTINGS_STORAGE},
+    {.doc = "Timing:", .group = SETTINGS_TIMING},
+    {.doc = "Limits and memory:", .group = SETTINGS_LIMITS},
+    {.doc = "Logging:", .group = SETTINGS_LOGGING},
+    {.doc = "The older APIs:", .group = SETTINGS_OLDER_APIS},
+    {.doc = "Tests and experiments:", .group = SETTINGS_TESTS},
     {.name = "help", .key = 'h', .doc = "Print this help", .group = -1},
     {.name = "usage", .key = OPTION_KEY_USAGE, .doc = "List the options", .group = -1},
     {.name = "version", .key = 'V', .doc = "Print the version", .group = -1},
 };
 
-/* Each setting may have a heading, and an empty row ends the list. */
-#define ARGP_ROWS_MAX (TL_COUNT_OF(fixed_options) + 2 * SETTINGS_COUNT + 1)
+/* An empty row ends the list. */
+#define ARGP_ROWS_COUNT (TL_COUNT_OF(fixed_options) + SETTINGS_COUNT + 1)
 
-static void list_options(struct argp_option out_rows[ARGP_ROWS_MAX])
+static void list_options(struct argp_option out_rows[ARGP_ROWS_COUNT])
 {
     memcpy(out_rows, fixed_options, sizeof fixed_options);
-    struct argp_option *row = out_rows + TL_COUNT_OF(fixed_options);
-    int group = 1;
+    struct argp_option *next = out_rows + TL_COUNT_OF(fixed_options);
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
-        if (headings[i] != NULL)
-            *row++ = (struct argp_option){.doc = headings[i], .group = ++group};
-        bool is_flag = table[i].argument == NULL;
-        bool is_essential = false;
-        for (size_t j = 0; j < TL_COUNT_OF(essentials); j++) is_essential |= essentials[j] == i;
-        *row++ = (struct argp_option){.name = table[i].name,
-                                      .key = OPTION_KEY_FIRST + (int)i,
-                                      .arg = is_flag ? "yes|no" : table[i].argument,
-                                      .flags = is_flag ? OPTION_ARG_OPTIONAL : 0,
-                                      .doc = table[i].help,
-                                      .group = is_essential ? 1 : group};
+        const struct setting_row *row = &setting_rows[i];
+        *next++ = (struct argp_option){.name = row->name,
+                                       .key = OPTION_KEY_FIRST + (int)i,
+                                       .arg = row->argument,
+                                       .flags = row->kind == KIND_FLAG ? OPTION_ARG_OPTIONAL : 0,
+                                       .doc = row->help,
+                                       .group = (int)row->group};
     }
-    *row = (struct argp_option){.name = NULL};
+    *next = (struct argp_option){.name = NULL};
+}
+
+/* Returns the help of a setting with its default and its bounds filled in; argp frees that text.
+ * Returns the other texts of the help unchanged. */
+static char *fill_help(int key, const char *text, void *input)
+{
+    (void)input;
+    if (key < OPTION_KEY_FIRST || key >= OPTION_KEY_FIRST + (int)SETTINGS_COUNT)
+        return (char *)text;
+
+    const struct setting_row *row = &setting_rows[key - OPTION_KEY_FIRST];
+    struct strbuf help = {.count = 0};
+    for (const char *at = text; *at != '\0';) {
+        const char *value = NULL;
+        if (bytes_have_prefix(bytes_of(at), bytes_of("{default}"))) value = row->default_text;
+        if (bytes_have_prefix(bytes_of(at), bytes_of("{low}"))) value = row->low_text;
+        if (bytes_have_prefix(bytes_of(at), bytes_of("{high}"))) value = row->high_text;
+        strbuf_add(&help, value != NULL ? bytes_of(value) : bytes_make(at, 1));
+        at += value != NULL ? strcspn(at, "}") + 1 : 1;
+    }
+    if (row->default_text != NULL && strstr(text, "{default}") == NULL)
+        strbuf_printf(&help, " (%s)", row->default_text);
+    return (char *)help.data;
 }
 
 /* Prints a hint for each of etcd's options, because a copied command line has several. */
@@ -372,7 +129,7 @@ static error_t on_argp(int key, char *argument, struct argp_state *state)
     if (key >= OPTION_KEY_FIRST && key < OPTION_KEY_FIRST + (int)SETTINGS_COUNT) {
         size_t id = (size_t)(key - OPTION_KEY_FIRST);
         set_borrowed(settings, id, SETTING_OPTION, argument == NULL ? "yes" : argument, "--",
-                     table[id].name);
+                     setting_rows[id].name);
         return 0;
     }
 
@@ -403,12 +160,13 @@ static error_t on_argp(int key, char *argument, struct argp_state *state)
 
 static enum tl_err collect_arguments(struct settings *settings, int argc, char **argv)
 {
-    struct argp_option options[ARGP_ROWS_MAX];
+    struct argp_option options[ARGP_ROWS_COUNT];
     list_options(options);
 
     const struct argp argp = {
         .options = options,
         .parser = on_argp,
+        .help_filter = fill_help,
         .doc = "A node of Trilith, a durable, replicated key/value database.\n\n"
                "A single node, and the first of three nodes:\n"
                "  trilithd --address 127.0.0.1:8081\n"
@@ -440,15 +198,6 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
 }
 
 /* ---- environment ---- */
-
-void settings_name_variable(enum setting_id id, char out_variable[SETTING_VARIABLE_BYTES])
-{
-    size_t count = text_format(out_variable, SETTING_VARIABLE_BYTES, "TRILITH_%s", table[id].name);
-    for (size_t i = 0; i < count; i++) {
-        char c = out_variable[i];
-        out_variable[i] = c == '-' ? '_' : (char)(c >= 'a' && c <= 'z' ? c - 'a' + 'A' : c);
-    }
-}
 
 /* Returns the variable's value, or NULL if the variable is unset. */
 static const char *variable_get(char *const *environment, const char *name)
@@ -490,8 +239,7 @@ static bool is_scripted(const struct settings *settings, char *const *environmen
 static void collect_environment(struct settings *settings, char *const *environment)
 {
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
-        char name[SETTING_VARIABLE_BYTES];
-        settings_name_variable((enum setting_id)i, name);
+        const char *name = setting_rows[i].variable;
         const char *text = variable_find(environment, name);
         settings->all[i].has_empty_variable =
             text == NULL && variable_get(environment, name) != NULL;
@@ -503,8 +251,8 @@ static void collect_environment(struct settings *settings, char *const *environm
     settings->is_scripted = is_scripted(settings, environment);
     if (!settings->is_scripted) settings->ignored_view = variable_find(environment, "VIEW");
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
-        for (size_t j = 0; j < TL_COUNT_OF(table[i].variables); j++) {
-            const char *name = table[i].variables[j];
+        for (size_t j = 0; j < TL_COUNT_OF(setting_rows[i].variables); j++) {
+            const char *name = setting_rows[i].variables[j];
             const char *text = name == NULL ? NULL : variable_find(environment, name);
             if (text != NULL && settings->is_scripted) {
                 set_borrowed(settings, i, SETTING_OTHER, text, "variable ", name);
@@ -523,9 +271,9 @@ static bool apply_line(struct settings *settings, struct config_file *file,
 {
     const char *name = (const char *)file->name.data;
     size_t id = 0;
-    while (id < SETTINGS_COUNT && strcmp(table[id].name, name) != 0) id++;
+    while (id < SETTINGS_COUNT && strcmp(setting_rows[id].name, name) != 0) id++;
     if (id == SETTINGS_COUNT || id == SETTING_CONFIG || id == SETTING_CHECK_CONFIG) {
-        char word[SETTING_VARIABLE_BYTES];
+        char word[HINTED_OPTION_BYTES];
         (void)snprintf(word, sizeof word, "--%s", name); /* A truncated name has no hint. */
         const char *hint = hint_find("trilithd", word);
         return config_file_refuse(file, "unknown option \"%s\"%s%s", name, hint != NULL ? "; " : "",

@@ -250,13 +250,14 @@ check_PROGRAMS += tests/unit/test_options
 tests_unit_test_options_SOURCES = src/trilithd/options.c src/trilithd/settings.c \
     tests/unit/trilithd/test_options.c
 tests_unit_test_options_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilithd \
-    $(CRITERION_CFLAGS)
-tests_unit_test_options_LDADD = libwire.a libbase.a $(XXHASH_LIBS) $(UNIT_LIBS)
+    $(UV_CFLAGS) $(CRITERION_CFLAGS)
+tests_unit_test_options_LDADD = libnode.a libplacement.a libkv.a libstore.a libraft.a libwire.a \
+    libsecurity.a libbase.a $(OPENSSL_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_machine
 tests_unit_test_machine_SOURCES = src/trilithd/backoff.c src/trilithd/machine.c \
     tests/unit/trilithd/test_machine.c tests/lib/tmpdir.c
 tests_unit_test_machine_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilithd \
-    -I$(top_srcdir)/tests/lib $(CRITERION_CFLAGS)
+    -I$(top_srcdir)/tests/lib $(UV_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_machine_LDADD = libbase.a $(XXHASH_LIBS) $(UNIT_LIBS)
 
 check_PROGRAMS += tests/unit/test_heap

@@ -1,6 +1,7 @@
 /* Tests of the server's options: precedence of their sources, valid ranges and error messages. */
 
 #include <argp.h>
+#include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -8,6 +9,7 @@
 #include "options_internal.h"
 #include "tests/lib/unit.h"
 #include "trilith/base/variables.h"
+#include "trilith/wire/txn.h"
 
 #define ARGUMENTS_MAX 16
 
@@ -62,17 +64,17 @@ Test(options, address_alone_is_a_one_node_cluster_with_all_defaults)
     cr_assert_str_eq(options.seeds[0].address, "127.0.0.1:8085");
     cr_assert_str_eq(options.seeds[0].peer_address, "127.0.0.1:18085");
     cr_assert_str_eq(options.data_dir, "./data/127.0.0.1_8085");
-    cr_assert_not(options.allow_any_fs);
+    cr_assert_not(options.node.allow_any_fs);
     cr_assert_not(options.is_log_json);
-    cr_assert_eq(options.log_retain_bytes, 128u << 20);
-    cr_assert_eq(options.request_timeout_ns, 5000000000u);
-    cr_assert_eq(options.progress_interval_ns, 30000000000u);
+    cr_assert_eq(options.node.log_retain_bytes, 128u << 20);
+    cr_assert_eq(options.http.request_timeout_ns, 5000000000u);
+    cr_assert_eq(options.http.progress_interval_ns, 30000000000u);
     cr_assert_eq(options.start_timeout_ns, 60000000000u);
-    cr_assert_eq(options.value_bytes_max, 1u << 20);
-    cr_assert_eq(options.request_bytes_max, 1536u << 10);
-    cr_assert_eq(options.txn_ops_max, 128);
-    cr_assert_eq(options.idempotency_records, 262144);
-    cr_assert_eq(options.client_memory_bytes, 256u << 20);
+    cr_assert_eq(options.http.value_bytes_max, 1u << 20);
+    cr_assert_eq(options.http.request_bytes_max, 1536u << 10);
+    cr_assert_eq(options.http.txn_ops_max, 128);
+    cr_assert_eq(options.node.idempotency_records, 262144);
+    cr_assert_eq(options.http.held_bytes_max, 256u << 20);
 #ifdef TL_SMALL_MAPS
     cr_assert_eq(options.maps.table_bytes, (size_t)4 << 30);
     cr_assert_eq(options.maps.log_bytes, (size_t)4 << 30);
@@ -169,23 +171,23 @@ Test(options, values_are_read)
                        "--max-value-size 4096 --start-timeout 0s"),
                  TL_OK, "%s", message);
     cr_assert_str_eq(options.data_dir, "/d");
-    cr_assert_eq(options.log_retain_bytes, 256u << 20);
+    cr_assert_eq(options.node.log_retain_bytes, 256u << 20);
     cr_assert_eq(options.maps.table_bytes, 64u << 20);
-    cr_assert_eq(options.request_timeout_ns, 500000000u);
+    cr_assert_eq(options.http.request_timeout_ns, 500000000u);
     cr_assert_eq(options.start_timeout_ns, 0);
-    cr_assert_eq(options.value_bytes_max, 4096);
+    cr_assert_eq(options.http.value_bytes_max, 4096);
     cr_assert_eq(parse(A "--log-format json --allow-any-fs --idempotency-records 1 --shards 1 "
                          "--enable-fault-injection --list-format string"),
                  TL_OK, "%s", message);
     cr_assert(options.is_log_json);
-    cr_assert(options.allow_any_fs);
-    cr_assert(options.has_fault_injection);
-    cr_assert(options.has_string_lists);
-    cr_assert_eq(options.idempotency_records, 1);
-    cr_assert_not(options.has_tentative_writes);
+    cr_assert(options.node.allow_any_fs);
+    cr_assert(options.http.has_fault_injection);
+    cr_assert(options.http.has_string_lists);
+    cr_assert_eq(options.node.idempotency_records, 1);
+    cr_assert_not(options.node.has_tentative_writes);
     cr_assert_eq(parse(A "--list-format array --tentative-writes"), TL_OK);
-    cr_assert_not(options.has_string_lists);
-    cr_assert(options.has_tentative_writes);
+    cr_assert_not(options.http.has_string_lists);
+    cr_assert(options.node.has_tentative_writes);
 }
 
 /* Invalid command lines, each with a text that its error message must contain. */
@@ -319,14 +321,14 @@ Test(options, the_node_to_join_through_has_a_peer_address)
 Test(options, replicas_without_a_view_wait_to_be_added)
 {
     cr_assert_eq(parse(A "--replicas 3"), TL_OK, "%s", message);
-    cr_assert(options.waits_to_be_added);
+    cr_assert(options.node.waits_to_be_added);
     cr_assert_eq(options.seeds_count, 1);
     cr_assert_str_eq(options.bootstrap_refusal, "");
     static const char *const others[] = {A, A "--replicas 3 --join a:1",
                                          A "--replicas 2 --view 127.0.0.1:8085,a:1"};
     for (size_t i = 0; i < TL_COUNT_OF(others); i++) {
         cr_assert_eq(parse(others[i]), TL_OK, "%s", message);
-        cr_assert_not(options.waits_to_be_added, "%s", others[i]);
+        cr_assert_not(options.node.waits_to_be_added, "%s", others[i]);
         cr_assert_str_eq(options.bootstrap_refusal, "");
     }
 }
@@ -334,12 +336,12 @@ Test(options, replicas_without_a_view_wait_to_be_added)
 Test(options, shards_or_replicas_form_tablets_even_for_one_shard)
 {
     cr_assert_eq(parse(A), TL_OK);
-    cr_assert_eq(options.shards_count + options.replicas_count, 0);
+    cr_assert_eq(options.node.shards_count + options.node.replicas_count, 0);
     cr_assert_eq(parse(A "--shards 1"), TL_OK);
-    cr_assert_eq(options.shards_count, 1);
+    cr_assert_eq(options.node.shards_count, 1);
     cr_assert_str_eq(options.bootstrap_refusal, "");
     cr_assert_eq(parse(A "--replicas 3 --view 127.0.0.1:8085,a:1,a:2"), TL_OK, "%s", message);
-    cr_assert_eq(options.replicas_count, 3);
+    cr_assert_eq(options.node.replicas_count, 3);
     cr_assert_str_eq(options.bootstrap_refusal, "");
     cr_assert_eq(parse(A "--shards 2 --join a:1"), TL_OK);
     cr_assert_str_eq(options.bootstrap_refusal, "", "a node that joins needs no view of four");
@@ -366,8 +368,9 @@ Test(options, the_variable_of_the_address_chooses_the_defaults)
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         cr_assert_eq(parse_in(cases[i].arguments, cases[i].variables), TL_OK, "%s", message);
-        cr_assert_eq(options.has_tentative_writes, cases[i].has_tentative_writes, "case %zu", i);
-        cr_assert_eq(options.has_string_lists, cases[i].has_string_lists, "case %zu", i);
+        cr_assert_eq(options.node.has_tentative_writes, cases[i].has_tentative_writes, "case %zu",
+                     i);
+        cr_assert_eq(options.http.has_string_lists, cases[i].has_string_lists, "case %zu", i);
     }
 }
 
@@ -395,18 +398,18 @@ Test(options, only_a_view_with_shards_has_up_to_128_addresses)
 Test(options, zone_and_non_voting_are_read)
 {
     cr_assert_eq(parse(A), TL_OK);
-    cr_assert_str_eq(options.zone, "");
-    cr_assert_not(options.is_non_voting);
+    cr_assert_str_eq(options.node.zone, "");
+    cr_assert_not(options.node.is_non_voting);
     cr_assert_eq(parse(A "--zone " LONGEST_ZONE " --non-voting --join a:1"), TL_OK, "%s", message);
-    cr_assert_str_eq(options.zone, LONGEST_ZONE);
-    cr_assert(options.is_non_voting);
+    cr_assert_str_eq(options.node.zone, LONGEST_ZONE);
+    cr_assert(options.node.is_non_voting);
     cr_assert_str_eq(options.bootstrap_refusal, "");
     cr_assert_eq(parse_in(A, "TRILITH_ZONE=eu-west-1a TRILITH_NON_VOTING=yes"), TL_OK);
-    cr_assert_str_eq(options.zone, "eu-west-1a");
-    cr_assert(options.is_non_voting);
+    cr_assert_str_eq(options.node.zone, "eu-west-1a");
+    cr_assert(options.node.is_non_voting);
     /* Kubernetes sets an empty variable for a label that the pod lacks. */
     cr_assert_eq(parse_in(A, "TRILITH_ZONE="), TL_OK, "%s", message);
-    cr_assert_str_eq(options.zone, "");
+    cr_assert_str_eq(options.node.zone, "");
 }
 
 Test(options, dead_members_are_replaced_unless_the_address_is_from_socket_address)
@@ -427,7 +430,7 @@ Test(options, dead_members_are_replaced_unless_the_address_is_from_socket_addres
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         cr_expect_eq(parse_in(cases[i].arguments, cases[i].variables), TL_OK, "%s", message);
-        cr_expect_eq(options.replace_after_ns, cases[i].seconds * 1000000000, "case %zu", i);
+        cr_expect_eq(options.node.replace_after_ns, cases[i].seconds * 1000000000, "case %zu", i);
     }
 }
 
@@ -482,13 +485,13 @@ Test(options, every_option_is_also_a_variable)
     cr_assert_str_eq(options.address, "a:1");
     cr_assert_eq(options.seeds_count, 2);
     cr_assert_str_eq(options.data_dir, "/d");
-    cr_assert_eq(options.log_retain_bytes, 1u << 20);
-    cr_assert_eq(options.value_bytes_max, 1024);
-    cr_assert_eq(options.request_timeout_ns, 2000000000u);
+    cr_assert_eq(options.node.log_retain_bytes, 1u << 20);
+    cr_assert_eq(options.http.value_bytes_max, 1024);
+    cr_assert_eq(options.http.request_timeout_ns, 2000000000u);
     cr_assert(options.is_log_json);
-    cr_assert(options.allow_any_fs);
-    cr_assert(options.has_fault_injection);
-    cr_assert(options.has_string_lists);
+    cr_assert(options.node.allow_any_fs);
+    cr_assert(options.http.has_fault_injection);
+    cr_assert(options.http.has_string_lists);
     cr_assert_str_eq(options.peer_listen.host, "x");
     cr_assert_str_eq(options.listen.host, "y");
 }
@@ -504,10 +507,10 @@ Test(options, other_variables_are_known)
     cr_assert_eq(parse_in("", "ip_port=c:1 SHARD_COUNT=x"), TL_ERR_INVALID);
     cr_assert_neq(strstr(message, "SHARD_COUNT"), NULL, "%s", message);
     cr_assert_eq(parse_in("", "ip_port=c:1 VIEW=c:1,d:1,e:1,f:1 SHARD_COUNT=2"), TL_OK);
-    cr_assert_eq(options.shards_count, 2);
+    cr_assert_eq(options.node.shards_count, 2);
     cr_assert_str_eq(options.bootstrap_refusal, "");
     cr_assert_eq(parse_in("", "ip_port=c:1 VIEW=c:1,d:1 K=3"), TL_OK, "%s", message);
-    cr_assert_eq(options.replicas_count, 3);
+    cr_assert_eq(options.node.replicas_count, 3);
     cr_assert_eq(parse_in("", "ip_port=c:1 K=0"), TL_ERR_INVALID);
     cr_assert_neq(strstr(message, "variable K"), NULL, "%s", message);
 }
@@ -595,18 +598,19 @@ Test(options, other_variables_apply_only_to_a_node_that_they_start)
         cr_assert_eq(parse_file(cases[i].arguments, cases[i].environment, cases[i].file), TL_OK,
                      "%zu: %s", i, message);
         if (cases[i].ignored == NULL) {
-            cr_assert(options.replicas_count == 3 && options.ignored_variable == NULL, "%zu", i);
+            cr_assert(options.node.replicas_count == 3 && options.ignored_variable == NULL, "%zu",
+                      i);
         } else {
             cr_assert_str_eq(options.ignored_variable, cases[i].ignored);
-            cr_assert(options.replicas_count == 0 && options.shards_count == 0 &&
+            cr_assert(options.node.replicas_count == 0 && options.node.shards_count == 0 &&
                           options.seeds_count == 1,
                       "%zu", i);
         }
     }
 
-    cr_assert(parse_in("", "TRILITH_ADDRESS=a:1 K=3") == TL_OK && options.waits_to_be_added);
+    cr_assert(parse_in("", "TRILITH_ADDRESS=a:1 K=3") == TL_OK && options.node.waits_to_be_added);
     cr_assert_eq(parse_in("", "TRILITH_ADDRESS=a:1 TRILITH_VIEW=a:1,b:1 K=3"), TL_OK);
-    cr_assert_eq(options.replicas_count, 0);
+    cr_assert_eq(options.node.replicas_count, 0);
     cr_assert_eq(parse_in("--address a:1", "VIEW=a:1,b:1"), TL_OK);
     cr_assert_not_null(strstr(options.bootstrap_refusal, "--view"));
     cr_assert(parse_in("--address a:1", "VIEW=wide") == TL_OK && options.bootstrap_refusal[0] == 0);
@@ -620,7 +624,7 @@ Test(options, file_may_have_comments_a_section_and_continued_lines)
                  TL_OK, "%s", message);
     cr_assert_eq(options.seeds_count, 3);
     cr_assert_str_eq(options.seeds[2].address, "c:3");
-    cr_assert_eq(options.log_retain_bytes, 1u << 20);
+    cr_assert_eq(options.node.log_retain_bytes, 1u << 20);
 }
 
 Test(options, comments_and_quotes_are_no_part_of_a_value)
@@ -733,13 +737,14 @@ Test(options, flags_accept_true_and_false)
 {
     cr_assert_eq(parse_in(A "--await-restore=true", "TRILITH_ALLOW_ANY_FS=false"), TL_OK, "%s",
                  message);
-    cr_assert(options.awaits_restore && !options.allow_any_fs);
+    cr_assert(options.node.awaits_restore && !options.node.allow_any_fs);
 }
 
 Test(options, the_log_level_and_the_election_timeout_have_ranges)
 {
     cr_assert_eq(parse(A "--log-level error --election-timeout 2s"), TL_OK, "%s", message);
-    cr_assert(options.log_level == LOG_LEVEL_ERROR && options.election_timeout_ns == 2000000000);
+    cr_assert(options.log_level == LOG_LEVEL_ERROR &&
+              options.node.election_timeout_ns == 2000000000);
     cr_assert_eq(parse(A "--log-level loud"), TL_ERR_INVALID);
     cr_assert_eq(parse(A "--election-timeout 299ms"), TL_ERR_INVALID);
     cr_assert_eq(parse(A "--election-timeout 6s"), TL_ERR_INVALID);
@@ -748,8 +753,11 @@ Test(options, the_log_level_and_the_election_timeout_have_ranges)
 Test(options, only_a_variable_of_no_setting_is_unknown)
 {
     for (enum setting_id id = 0; id < SETTINGS_COUNT; id++) {
-        char name[SETTING_VARIABLE_BYTES];
-        settings_name_variable(id, name);
+        char name[64];
+        (void)snprintf(name, sizeof name, "TRILITH_%s", setting_rows[id].name);
+        for (char *at = name; *at != '\0'; at++) *at = *at == '-' ? '_' : (char)toupper(*at);
+        cr_assert_str_eq(setting_rows[id].variable, name);
+
         char *const environment[] = {name, "PATH=/", "TRILITH_ENDPOINTS=a", "TRILITH_ADRESS=a",
                                      NULL};
         char *const *rest = environment;
@@ -759,38 +767,84 @@ Test(options, only_a_variable_of_no_setting_is_unknown)
     }
 }
 
+/* Parses a command line with one numeric option. */
+static enum tl_err parse_number(const char *name, uint64_t value)
+{
+    char arguments[128];
+    (void)snprintf(arguments, sizeof arguments, A "--%s %llu", name, (unsigned long long)value);
+    return parse(arguments);
+}
+
+Test(options, the_rows_agree_with_the_constants_of_the_code_and_the_manual)
+{
+    static const struct {
+        const char *name;
+        uint64_t high;
+    } bounds[] = {{"shards", TABLETS_COUNT},
+                  {"replicas", RAFT_MEMBERS_MAX},
+                  {"max-txn-ops", TXN_COMPOUND_LIST_MAX},
+                  {"max-value-size", OPTIONS_VALUE_BYTES_MAX},
+                  {"max-request-size", OPTIONS_VALUE_BYTES_MAX}};
+    for (size_t i = 0; i < TL_COUNT_OF(bounds); i++) {
+        cr_assert_eq(parse_number(bounds[i].name, bounds[i].high), TL_OK, "%s", message);
+        cr_assert_eq(parse_number(bounds[i].name, bounds[i].high + 1), TL_ERR_INVALID, "%s",
+                     bounds[i].name);
+    }
+
+    cr_assert_eq(parse(A), TL_OK);
+    cr_assert_eq(options.http.txn_ops_max, TXN_LIST_MAX);
+    cr_assert_eq(options.http.request_bytes_max, OPTIONS_REQUEST_BYTES_DEFAULT);
+    cr_assert_eq(options.node.replace_after_ns, NODE_REPLACE_AFTER_NS);
+    cr_assert_eq(parse_number("log-retain", options.maps.log_bytes / 8), TL_OK);
+    cr_assert_eq(parse_number("log-retain", options.maps.log_bytes / 8 + 1), TL_ERR_INVALID);
+}
+
+Test(options, no_two_rows_have_the_same_field)
+{
+    for (size_t i = 0; i < SETTINGS_COUNT; i++) {
+        for (size_t j = 0; j < i && setting_rows[i].kind != KIND_TEXT; j++) {
+            if (setting_rows[j].kind == KIND_TEXT) continue;
+            cr_assert_neq(setting_rows[i].field_offset, setting_rows[j].field_offset, "%s and %s",
+                          setting_rows[i].name, setting_rows[j].name);
+        }
+    }
+}
+
 Test(options, memtables_grow_only_into_the_first_half_of_the_memory)
 {
     memory_bytes = 2ull << 30;
-    cr_assert(parse(A) == TL_OK && options.memtable_scale == 1);
+    cr_assert(parse(A) == TL_OK && options.node.memtable_scale == 1);
     memory_bytes = 4ull << 30;
-    cr_assert(parse(A "--history 2GiB") == TL_OK && options.memtable_scale == 1);
-    cr_assert(parse(A) == TL_OK && options.memtable_scale == 4);
+    cr_assert(parse(A "--history 2GiB") == TL_OK && options.node.memtable_scale == 1);
+    cr_assert(parse(A) == TL_OK && options.node.memtable_scale == 4);
 
     uint64_t needed_bytes = options_memory_needed_bytes(&options, false);
-    options.memtable_scale = 1;
+    options.node.memtable_scale = 1;
     cr_assert_eq(needed_bytes - options_memory_needed_bytes(&options, false), 384u << 20);
 }
 
 Test(options, the_defaults_follow_the_memory_and_fit_into_it)
 {
     cr_assert_eq(parse(A), TL_OK);
-    cr_assert_eq(options.memory_divisor, 1);
+    cr_assert_eq(options.node.limits_divisor, 1);
     for (uint64_t mib = 128; mib <= 4096; mib++) {
         memory_bytes = mib << 20;
         cr_assert_eq(parse(A), TL_OK);
         cr_assert_leq(options_memory_needed_bytes(&options, mib >= 256), memory_bytes);
-        cr_assert_eq(options.history_bytes + options.history_extra_bytes, memory_bytes / 8);
+        cr_assert_eq(options.node.history_bytes + options.node.history_extra_bytes,
+                     memory_bytes / 8);
     }
-    cr_assert(parse(A "--history 64MiB") == TL_OK && options.history_extra_bytes == 0);
-    cr_assert(options.small_flush_bytes == 56u << 20 && options.flush_bytes == 256u << 20);
-    cr_assert(parse(A "--flush-memory 256MiB") == TL_OK && options.small_flush_bytes == 256u << 20);
+    cr_assert(parse(A "--history 64MiB") == TL_OK && options.node.history_extra_bytes == 0);
+    cr_assert(options.node.small_flush_bytes == 56u << 20 && options.node.flush_bytes == 256u
+                                                                                             << 20);
+    cr_assert(parse(A "--flush-memory 256MiB") == TL_OK &&
+              options.node.small_flush_bytes == 256u << 20);
     memory_bytes = 1u << 30;
     cr_assert_eq(parse(A "--history 1GiB"), TL_OK);
-    cr_assert(options.client_memory_bytes == 128u << 20 && options.flush_bytes == 128u << 20);
-    cr_assert(options.history_bytes == 1u << 30 && options.memory_divisor == 2);
+    cr_assert(options.http.held_bytes_max == 128u << 20 && options.node.flush_bytes == 128u << 20);
+    cr_assert(options.node.history_bytes == 1u << 30 && options.node.limits_divisor == 2);
     cr_assert_gt(options_memory_needed_bytes(&options, false), memory_bytes);
     memory_bytes = 0;
     cr_assert_eq(parse(A), TL_OK);
-    cr_assert(options.client_memory_bytes == 32u << 20 && options.memory_divisor == 8);
+    cr_assert(options.http.held_bytes_max == 32u << 20 && options.node.limits_divisor == 8);
 }
