@@ -16,12 +16,18 @@
 
 #define OPTIONS_MESSAGE_BYTES 1024u
 #define OPTIONS_PATH_BYTES 4064u /* PATH_MAX, less the space for a name in the directory */
-/* The lint checks the manual against these two figures, and a unit test checks the rows. */
-#define OPTIONS_VALUE_BYTES_MAX (2u * 1024u * 1024u)
-#define OPTIONS_REQUEST_BYTES_DEFAULT (1536u * 1024u)
 #define OPTIONS_ALIASES_MAX 16u
 /* The memory size that the defaults assume. With less memory they are reduced. */
 #define OPTIONS_MEMORY_AMPLE_BYTES ((uint64_t)2 << 30)
+
+/* The figures of the rows that tests/lint/constants.py compares with the manual. The program does
+ * not use them; a unit test compares them with the rows. */
+#define OPTIONS_VALUE_BYTES_MAX (2u << 20)
+#define OPTIONS_REQUEST_BYTES_DEFAULT (1536u << 10)
+#define LOG_RETAIN_DEFAULT (128u << 20)
+#define IDEMPOTENCY_RECORDS_DEFAULT 262144u
+#define IDEMPOTENCY_RECORDS_MAX (16u << 20)
+#define TABLE_MAP_MAX (16ull << 40)
 
 /* The sizes of LMDB's maps. */
 struct map_sizes {

@@ -783,6 +783,8 @@ Test(options, the_rows_agree_with_the_constants_of_the_code_and_the_manual)
     } bounds[] = {{"shards", TABLETS_COUNT},
                   {"replicas", RAFT_MEMBERS_MAX},
                   {"max-txn-ops", TXN_COMPOUND_LIST_MAX},
+                  {"map-size", TABLE_MAP_MAX},
+                  {"idempotency-records", IDEMPOTENCY_RECORDS_MAX},
                   {"max-value-size", OPTIONS_VALUE_BYTES_MAX},
                   {"max-request-size", OPTIONS_VALUE_BYTES_MAX}};
     for (size_t i = 0; i < TL_COUNT_OF(bounds); i++) {
@@ -794,6 +796,8 @@ Test(options, the_rows_agree_with_the_constants_of_the_code_and_the_manual)
     cr_assert_eq(parse(A), TL_OK);
     cr_assert_eq(options.http.txn_ops_max, TXN_LIST_MAX);
     cr_assert_eq(options.http.request_bytes_max, OPTIONS_REQUEST_BYTES_DEFAULT);
+    cr_assert_eq(options.node.log_retain_bytes, LOG_RETAIN_DEFAULT);
+    cr_assert_eq(options.node.idempotency_records, IDEMPOTENCY_RECORDS_DEFAULT);
     cr_assert_eq(options.node.replace_after_ns, NODE_REPLACE_AFTER_NS);
     cr_assert_eq(parse_number("log-retain", options.maps.log_bytes / 8), TL_OK);
     cr_assert_eq(parse_number("log-retain", options.maps.log_bytes / 8 + 1), TL_ERR_INVALID);
