@@ -7,10 +7,10 @@ if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_base
 tests_unit_test_base_SOURCES = tests/unit/base/test_address.c tests/unit/base/test_buf.c \
     tests/unit/base/test_codec.c tests/unit/base/test_crash_point.c tests/unit/base/test_error.c \
-    tests/unit/base/test_size.c \
+    tests/unit/base/test_size.c tests/unit/base/test_decimal.c tests/unit/base/test_ascii.c \
     tests/unit/base/test_duration.c tests/unit/base/test_fault_command.c \
     tests/unit/base/test_hash.c tests/unit/base/test_histogram.c tests/unit/base/test_log.c \
-    tests/unit/base/test_std_streams.c
+    tests/unit/base/test_std_streams.c tests/unit/base/test_directory.c
 tests_unit_test_base_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_base_LDADD = libbase.a $(UNIT_LIBS)
 
@@ -250,13 +250,14 @@ check_PROGRAMS += tests/unit/test_options
 tests_unit_test_options_SOURCES = src/trilithd/options.c src/trilithd/settings.c \
     tests/unit/trilithd/test_options.c
 tests_unit_test_options_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilithd \
-    $(CRITERION_CFLAGS)
-tests_unit_test_options_LDADD = libwire.a libbase.a $(XXHASH_LIBS) $(UNIT_LIBS)
+    $(UV_CFLAGS) $(CRITERION_CFLAGS)
+tests_unit_test_options_LDADD = libnode.a libplacement.a libkv.a libstore.a libraft.a libwire.a \
+    libsecurity.a libbase.a $(OPENSSL_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_machine
 tests_unit_test_machine_SOURCES = src/trilithd/backoff.c src/trilithd/machine.c \
     tests/unit/trilithd/test_machine.c tests/lib/tmpdir.c
 tests_unit_test_machine_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilithd \
-    -I$(top_srcdir)/tests/lib $(CRITERION_CFLAGS)
+    -I$(top_srcdir)/tests/lib $(UV_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_machine_LDADD = libbase.a $(XXHASH_LIBS) $(UNIT_LIBS)
 
 check_PROGRAMS += tests/unit/test_heap
