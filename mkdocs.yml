@@ -30,7 +30,7 @@ nav:
       - Go and Java: go-java.md
       - Examples, and C: source/examples/README.md
       - Watches, locks and leases: watches.md
-      - Coming from etcd: etcd.md
+      - etcd's API: etcd.md
   - Guides for operators:
       - Production checklist: operations/checklist.md
       - Hardware: operations/hardware.md
@@ -40,8 +40,13 @@ nav:
       - Platforms and building: operations/platforms.md
       - Configuration: operations/configure.md
       - Security: security.md
+      - Tokens and passwords: tokens.md
+      - Certificates: certificates.md
       - Monitoring: operations/monitor.md
-      - Backup and restore: operations/backup.md
+      - Backing up: operations/backup.md
+      - Storing and protecting backups: operations/backup-storage.md
+      - Restoring: operations/restore.md
+      - Moving from etcd, and back: etcd-migration.md
       - Restarts and upgrades: operations/upgrade.md
       - Adding and replacing nodes: operations/members.md
       - Autoscaling groups: operations/autoscaling.md
@@ -53,14 +58,17 @@ nav:
   - Reference:
       - HTTP API: api.md
       - Administration API: admin-api.md
+      - Differences from etcd: etcd-differences.md
       - Older APIs: older-apis.md
       - trilith(1): trilith.1.md
       - trilithd(8): trilithd.8.md
+      - Sources of saved data: operations/sources.md
       - Limits: limits.md
       - Compatibility: compatibility.md
       - Glossary: operations.md
   - Explanations:
       - Guarantees: guarantees.md
+      - Threat model: threat-model.md
       - How it is tested: correctness.md
       - Performance: performance.md
       - Experiments with Raft: experiments.md

@@ -309,7 +309,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The chain in --tls-cert of {{ $labels.instance }} expires within 14 days, or has expired"
-          description: "Renew it: see `Your own certificates` in docs/security.md."
+          description: "Renew it: see `Renewing a certificate` in docs/certificates.md."
 
       - alert: TrilithClientCaExpires
         expr: trilith_client_ca_expiry_timestamp_seconds - time() < 30 * 86400
@@ -332,7 +332,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} tokens expire soon"
-          description: "`trilith token list` shows them. See `Rotating a token` in docs/security.md."
+          description: "`trilith token list` shows them. See `Rotating a token` in docs/tokens.md."
 
       - alert: TrilithTokenExpired
         expr: max by (job) (trilith_tokens_expired) > 0

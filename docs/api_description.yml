@@ -24,7 +24,7 @@ info:
     A GET or HEAD with the header `Trilith-Background: true` is served like any other, but is left out of the
     samples of /v1/overview, and the metrics count it under the family background.
 
-    A node with --secret-file needs TLS and an access token; docs/security.md lists the right that each
+    A node with --secret-file needs TLS and an access token; docs/tokens.md lists the right that each
     path needs. A response that denies access has no Trilith- headers, and neither has such a node's
     response to a request without a valid token. For some seconds after its start, the node responds to
     all tokens except root with 503 and the code starting.

@@ -1,5 +1,5 @@
 """Tests trilith backup, verify and restore with real clusters. test_documents.py runs the
-procedures of docs/operations/backup.md.
+procedures of docs/operations/backup.md and restore.md.
 
 `scripts/test --verbose large-backup -- --measure` runs the first test as a benchmark.
 It prints the rates of both directions, the peak memory of the command line, and the rate of

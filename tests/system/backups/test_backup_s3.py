@@ -1,5 +1,5 @@
 """Tests the package's scheduled backups and log archive under systemd, with SeaweedFS as an S3
-server, by the commands of docs/operations/backup.md.
+server, by the commands of docs/operations/backup-storage.md and restore.md.
 
 Each test has a secured cluster on three machines, which is being written to. RELEASE and the images
 are those of test_package.py.
@@ -122,10 +122,10 @@ def start_cluster(manual, kind, path):
 
 
 def use_s3(manual, secret_key):
-    manual.follow("backup.md", package.OBJECT_STORAGE, 1)
+    manual.follow("backup-storage.md", package.OBJECT_STORAGE, 1)
     recipient = manual.cluster[0].run("age-keygen -y backup.key")
     manual.follow(
-        "backup.md",
+        "backup-storage.md",
         package.OBJECT_STORAGE,
         2,
         settings=f"endpoint=http://s3:8333 access_key=trilith secret_key={secret_key} "
@@ -326,7 +326,7 @@ def check_restore(manual, acknowledged):
     first.run("sudo systemctl stop writer")
     digest = manual.trilith(DIGEST_OF_BLOBS)
     start_empty(manual, SHARDED)
-    manual.follow("backup.md", "Restoring a scheduled backup")
+    manual.follow("restore.md", "Restoring a scheduled backup")
     assert manual.trilith(DIGEST_OF_BLOBS) == digest
     numbers = written_numbers(manual)
     assert numbers == list(range(1, len(numbers) + 1)), (numbers, acknowledged)
@@ -448,12 +448,12 @@ def test_the_log_archive_restores_a_destroyed_cluster(
             first.run(f"sudo trilith export --archive --identity backup.key --until @{moment} -"),
             moment,
         )
-    manual.follow("backup.md", "Restoring a point in time", settings=f"moment=@{recovered:.3f}\n")
+    manual.follow("restore.md", "Restoring a point in time", settings=f"moment=@{recovered:.3f}\n")
     check(manual.trilith("export -"), recovered)
     start_empty(manual, kind)
     for machine in manual.cluster:  # The archivers must not store the empty cluster.
         machine.run("sudo systemctl start trilith-archive")
-    manual.follow("backup.md", "Restoring a scheduled backup")
+    manual.follow("restore.md", "Restoring a scheduled backup")
     bank.check_state(
         rows_of_export(manual.trilith("export -")), destroyed - LOSS_SECONDS_MAX, destroyed
     )

@@ -283,13 +283,13 @@ def test_the_kept_files_suffice_for_a_restore():
         archiver.kill()
 
         machine.run(lose_everything(site, machine) + "sudo tar -x -C /etc < etc-trilith.tar")
-        machine.follow("Start a new cluster", page="backup.md")
-        assert "warning" not in machine.follow("Restoring a scheduled backup", page="backup.md")
+        machine.follow("Start a new cluster", page="restore.md")
+        assert "warning" not in machine.follow("Restoring a scheduled backup", page="restore.md")
         assert values(node) == {"large": LARGE}
         check_backup(machine)
 
         # The data of a used machine stays on its volume.
-        machine.follow("Prepare the machines", "Start a new cluster", page="backup.md")
+        machine.follow("Prepare the machines", "Start a new cluster", page="restore.md")
         assert node.get("large", repeats=False).status == 503
         assert "Saved 1 key" in machine.run_on_volume("trilith backup --dir old-*/log/.. file")
 
@@ -313,7 +313,7 @@ def test_a_used_machine_returns_to_a_point_in_time(steps):
         archiver.kill()
 
         steps = "Choose the time", "Prepare the machines", *steps
-        machine.follow(*steps, page="backup.md", settings=moment)
+        machine.follow(*steps, page="restore.md", settings=moment)
         site.cluster.wait_ready()
         assert values(node) == {"large": LARGE}
         check_backup(machine)
@@ -398,7 +398,7 @@ def test_a_lost_shard_lists_the_torn_transfers(seed):
             first.fetch(save[0], machine, name)
         files = [back_up_directory(first.node), *first.work.glob("*.backup")]
         surviving_keys = {row[0].decode() for file in files for row in rows_of_file(file)}
-        first.follow("Prepare the machines", page="backup.md")
+        first.follow("Prepare the machines", page="restore.md")
 
         def shell_on(node):
             """Copies the files of the first machine to a new node, and returns a function that runs

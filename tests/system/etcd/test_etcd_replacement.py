@@ -1,4 +1,4 @@
-"""Runs "Replacing etcd" of docs/etcd.md from its text, in a network namespace of its own.
+"""Runs "Replacing etcd" of docs/etcd-migration.md from its text, in a network namespace of its own.
 
 The test itself does what the text leaves to the reader: it copies files, supplies passwords, and
 restarts servers with the options that a step names. The clients start before the first step, and
@@ -43,7 +43,7 @@ class Site(Cluster):
 
     def __init__(self):
         super().__init__(start=False)
-        page = read(os.path.join(ROOT, "docs", "etcd.md"))
+        page = read(os.path.join(ROOT, "docs", "etcd-migration.md"))
         section = page.split("### Replacing etcd\n")[1].split("\n#")[0]
         self.steps = re.split(r"^\d\. ", section, flags=re.MULTILINE)
         self.blocks = [FENCE.findall(step) for step in self.steps]

@@ -332,7 +332,7 @@ def move(plane, name, copy_data, pods_count):
 
 @pytest.mark.needs("etcdctl", "py:hpack")
 def test_a_running_control_plane_moves_from_etcd_and_back(new_cluster):
-    """Follows the steps of docs/etcd.md. The controllers keep running throughout."""
+    """Follows the steps of docs/etcd-migration.md. The controllers keep running throughout."""
     cluster = new_cluster(3, ["--await-restore"], start=False)
 
     def copy_to_trilith():

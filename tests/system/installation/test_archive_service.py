@@ -58,8 +58,8 @@ def recover_a_point_in_time(manual):
     moment = f"moment={first.run('date +@%s.%3N')}\n"
     archive("slate")
     first.run("sudo systemctl stop trilith-archive; age-keygen -o backup.key")
-    manual.follow("backup.md", "Prepare the machines")
-    manual.follow("backup.md", "Recovering a point in time without shards", settings=YES + moment)
+    manual.follow("restore.md", "Prepare the machines")
+    manual.follow("restore.md", "Recovering a point in time without shards", settings=YES + moment)
     assert manual.trilith("get shop/stone") == "shale"
     assert first.run("sudo find /var/lib/trilith ! -user trilith ! -name 'old-*'") == ""
 

@@ -217,8 +217,8 @@ def replace_the_secret(manual):
 
 
 def start_a_new_cluster(manual):
-    manual.follow("backup.md", "Prepare the machines")
-    manual.follow("backup.md", "Start a new cluster")
+    manual.follow("restore.md", "Prepare the machines")
+    manual.follow("restore.md", "Start a new cluster")
 
 
 def back_up_on_schedule(manual):
@@ -232,10 +232,10 @@ def back_up_on_schedule(manual):
             "systemctl is-active trilith-backup.timer; sudo systemctl stop trilith-backup.timer"
         )
     assert ".backup.zst " in manual.follow("backup.md", "Backups on a schedule")
-    manual.follow("backup.md", OBJECT_STORAGE, 1)
+    manual.follow("backup-storage.md", OBJECT_STORAGE, 1)
     recipient = first.run("age-keygen -y backup.key")
     manual.follow(
-        "backup.md",
+        "backup-storage.md",
         OBJECT_STORAGE,
         2,
         settings=f"endpoint=none access_key=none secret_key=none recipient={recipient}\n",
@@ -246,7 +246,7 @@ def back_up_on_schedule(manual):
         "sudo trilith archive run --force"
     )
     start_a_new_cluster(manual)
-    output = manual.follow("backup.md", "Restoring a scheduled backup", settings="exec 2>&1\n")
+    output = manual.follow("restore.md", "Restoring a scheduled backup", settings="exec 2>&1\n")
     assert ".backup.zst.age" in output, output
     assert manual.trilith("get shop/stone") == "slate"
 
@@ -271,13 +271,13 @@ def restore_a_point_in_time(manual):
     manual.follow("undelete.md", "From the log archive", 2, settings=f"moment={deleted}\n")
     assert manual.trilith("get shop/stone") == "shale"
     first.run("sudo systemctl stop trilith-archive")
-    assert "is intact" in manual.follow("backup.md", "Choose the time", settings=moment)
+    assert "is intact" in manual.follow("restore.md", "Choose the time", settings=moment)
     start_a_new_cluster(manual)
-    manual.follow("backup.md", "Restoring a point in time", settings=moment)
+    manual.follow("restore.md", "Restoring a point in time", settings=moment)
     assert manual.trilith("get shop/stone") == "shale"
 
-    manual.follow("backup.md", "Prepare the machines")
-    manual.follow("backup.md", "Recovering a point in time without shards", settings=YES + moment)
+    manual.follow("restore.md", "Prepare the machines")
+    manual.follow("restore.md", "Recovering a point in time without shards", settings=YES + moment)
     assert manual.trilith("get shop/stone") == "shale"
     add_the_other_machines(manual)
 
@@ -342,7 +342,7 @@ def back_up_and_restore(manual):
     restore_a_point_in_time(manual)
     manual.trilith("put shop/stone basalt")
     start_a_new_cluster(manual)
-    manual.follow("backup.md", "Restore the file")
+    manual.follow("restore.md", "Restore the file")
     assert first.run("trilith --ca keys/ca.pem --token-file shop.token get shop/stone") == "granite"
     recover_a_survivor(manual)
     recover_from_a_total_loss(manual)

@@ -19,8 +19,8 @@ pytestmark = pytest.mark.needs(
 
 TERMS = {
     "compare-and-swap": "api.html#compare-and-swap-conditional-writes",
-    "point-in-time recovery": "operations/backup.html#point-in-time-recovery-pitr",
-    "mutual TLS": "security.html#mutual-tls-mtls",
+    "point-in-time recovery": "operations/restore.html#point-in-time-recovery-pitr",
+    "mutual TLS": "certificates.html#mutual-tls-mtls",
     "high availability": "faq.html#how-do-i-get-high-availability",
     "split brain": "faq.html#is-split-brain-possible",
     "pagination": "api.html#pagination",

@@ -21,7 +21,7 @@ def is_healthy(node):
 
 def way_back_commands():
     """Returns the commands of the procedure "Moving back to etcd" of the manual."""
-    with open(os.path.join(ROOT, "docs/etcd.md")) as file:
+    with open(os.path.join(ROOT, "docs/etcd-migration.md")) as file:
         section = file.read().split("## Moving back to etcd\n")[1].split("\n#")[0]
     export, restore = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
     return export, restore.replace("etcdutl", SNAPSHOT_TOOL)

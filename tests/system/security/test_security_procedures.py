@@ -1,4 +1,5 @@
-"""Runs the procedures of docs/security.md from its text, in a network namespace of its own.
+"""Runs the procedures of docs/security.md and docs/certificates.md from their text, in a network
+namespace of its own.
 
 The commands of a procedure run in one shell, where a stand-in for ssh gives each host its own
 /etc/trilith. The test itself does what the text leaves to the reader: it starts nodes with the
@@ -51,8 +52,10 @@ curl() { command curl --fail --silent --show-error --noproxy '*' "$@"; }
 
 class Page:
     def __init__(self):
-        with open(os.path.join(ROOT, "docs", "security.md")) as file:
-            self.text = file.read()
+        self.text = ""
+        for name in ("security.md", "certificates.md", "tokens.md", "threat-model.md"):
+            with open(os.path.join(ROOT, "docs", name)) as file:
+                self.text += file.read()
 
     def section(self, title):
         return re.search(rf"^#+ {title}\n(.*?)^#+ ", self.text, re.DOTALL | re.MULTILINE)[1]
@@ -70,7 +73,7 @@ class Nodes(Cluster):
 
 
 class Operator:
-    """Executes the steps of docs/security.md in a shell that runs in the cluster's directory."""
+    """Executes the documented steps in a shell that runs in the cluster's directory."""
 
     def __init__(self, page, cluster):
         self.page, self.cluster = page, cluster

@@ -200,7 +200,7 @@ static void describe_route(const char *path, char *out_row, size_t row_bytes)
 Test(http_access, every_route_needs_what_the_document_says)
 {
     static char document[64 * 1024];
-    FILE *file = fopen(TL_SRCDIR "/docs/security.md", "r");
+    FILE *file = fopen(TL_SRCDIR "/docs/tokens.md", "r");
     cr_assert_not_null(file);
     cr_assert_lt(fread(document, 1, sizeof document, file), sizeof document);
     cr_assert_eq(fclose(file), 0);
@@ -210,7 +210,7 @@ Test(http_access, every_route_needs_what_the_document_says)
     for (size_t i = 0; (path = router_path_at(i)) != NULL; i++) {
         char row[256];
         describe_route(path, row, sizeof row);
-        cr_expect_not_null(strstr(document, row), "docs/security.md lacks the row %s", row);
+        cr_expect_not_null(strstr(document, row), "docs/tokens.md lacks the row %s", row);
     }
     cr_assert_str_eq(probe("GET", "/readyz?verbose", "", NULL), "any token");
     cr_assert_str_eq(probe("GET", "/no/such/route", "", NULL), "`admin`");
