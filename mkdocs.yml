@@ -21,7 +21,6 @@ theme:
 nav:
   - Start:
       - Home: README.md
-      - Why Trilith: source/README.md
       - Tutorial: tutorial.md
       - FAQ: faq.md
   - Guides for programs:
@@ -29,6 +28,7 @@ nav:
       - JavaScript: javascript.md
       - Go and Java: go-java.md
       - Examples, and C: source/examples/README.md
+      - Rules of all libraries: libraries.md
       - Watches, locks and leases: watches.md
       - etcd's API: etcd.md
   - Guides for operators:
@@ -65,7 +65,7 @@ nav:
       - Sources of saved data: operations/sources.md
       - Limits: limits.md
       - Compatibility: compatibility.md
-      - Glossary: operations.md
+      - Glossary: glossary.md
   - Explanations:
       - Guarantees: guarantees.md
       - Threat model: threat-model.md
@@ -81,9 +81,5 @@ nav:
       - testing/simulator.md
       - testing/system-tests.md
       - testing/integration.md
-      - testing/random-commands.md
-      - testing/commit-model.md
-      - testing/fuzzing.md
-      - testing/planted-bugs.md
       - testing/crash-points.md
-      - testing/coverage.md
+      - testing/tools.md

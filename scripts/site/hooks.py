@@ -23,7 +23,7 @@ from pygments.formatters import HtmlFormatter
 from pygments.lexers import get_lexer_by_name
 
 ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "..", ".."))
-OTHER_PAGES = ("README.md", "CONTRIBUTING.md", "examples/README.md")
+OTHER_PAGES = ("CONTRIBUTING.md", "examples/README.md")
 RELATIVE_LINK = re.compile(r'(<(?:a|img) [^>]*?(?:href|src)=")([^":#]*)(?:#([^"]*))?"')
 COMMAND = re.compile(r"(trilith[-\w]*|curl|docker|etcdctl|export|make|pip|sudo|scripts/\S+)\s")
 
@@ -91,6 +91,7 @@ def on_config(config):
 
 def on_files(files, config):
     pages = {f"source/{path}": path for path in OTHER_PAGES}
+    pages["README.md"] = "README.md"  # The repository's README is also the home page.
     for name in glob.glob("*.[18]", root_dir=config["docs_dir"]):
         files.remove(files.get_file_from_path(name))
         pages[f"{name}.md"] = f"docs/{name}"
