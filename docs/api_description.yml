@@ -3,8 +3,9 @@ info:
   title: Trilith
   version: 0.1.0
   description: |
-    A durable, replicated key/value database. docs/api.md and docs/admin-api.md are the reference manual for this API, and
-    docs/older-apis.md for /keys, /key-value-store* and /kvs. Every
+    A durable, replicated key/value database. docs/api.md and docs/admin-api.md explain how to use this API, and
+    docs/older-apis.md does so for /keys, /key-value-store* and /kvs. Only this file describes the fields of the
+    administration API. Every
     response has the headers Trilith-Revision, Trilith-Causal-Token, Trilith-Node and Cache-Control, which is
     no-store except for the dashboard's files.
     Every resource that supports GET also supports HEAD, except /v1/kv, /v1/watch and leases.
@@ -1301,6 +1302,7 @@ paths:
       operationId: getLiveness
       tags: [node]
       summary: Reports whether the process serves requests; never depends on a quorum
+      description: The body is `ok`. With verbose, the line `[+]ping ok` precedes it.
       security: []
       parameters:
         - name: verbose
@@ -1353,13 +1355,13 @@ paths:
                   stage: {$ref: '#/components/schemas/Stage'}
                   ready: {type: boolean}
                   reason: {type: string, description: Why the node is not ready}
-                  warning: {type: string, description: The nodes of another cluster that keeps calling or the addresses of --view that are not members or a store that was set aside or peers with another secret}
+                  warning: {type: string, description: 'Present if another cluster keeps calling the node, if --view names nodes that are not members, if a store was set aside, or if a node without a cluster has refused peers for their secret'}
                   waits_for: {type: string}
                   caller:
                     type: object
                     description: Absent in the reports of /v1/overview
                     properties:
-                      name: {type: string, nullable: true, description: The token or user that authorized this request}
+                      name: {type: string, nullable: true, description: The token or user that authorized this request; null without one}
                       admin: {type: boolean, description: Whether the caller has the right admin}
                   without_leader:
                     type: array
@@ -1387,7 +1389,7 @@ paths:
                       log_commit_during_flush: {$ref: '#/components/schemas/Latency'}
                       flush: {$ref: '#/components/schemas/Latency'}
                       log_commit_age_ms: {type: integer}
-                      log_commit_slow: {type: boolean}
+                      log_commit_slow: {type: boolean, description: Whether a log commit has been running for more than half a second}
                       log_commits_slow: {type: integer}
                       saturated: {type: boolean, description: Whether the disk has limited the writes in the last minute}
                       members:
@@ -1396,10 +1398,10 @@ paths:
                           type: object
                           properties:
                             address: {type: string, nullable: true}
-                            log_commit_age_ms: {type: integer}
+                            log_commit_age_ms: {type: integer, description: The last reported age of the member's oldest pending log commit}
                       log_used_bytes: {type: integer, format: int64}
-                      log_limit_bytes: {type: integer, format: int64}
-                      map_limit_bytes: {type: integer, format: int64}
+                      log_limit_bytes: {type: integer, format: int64, description: The size limit of the log}
+                      map_limit_bytes: {type: integer, format: int64, description: The size limit of a table}
                       free_bytes: {type: integer, format: int64}
                       rebuild_missing_bytes: {type: integer, format: int64, description: The additional free space for which a flush waits}
                       space: {$ref: '#/components/schemas/Space'}
@@ -1432,7 +1434,7 @@ paths:
                       running: {type: boolean}
                       bytes_before: {type: integer, format: int64}
                       bytes_after: {type: integer, format: int64, description: 0 while the rewrite is running}
-                      error: {type: string, nullable: true}
+                      error: {type: string, nullable: true, description: Why the rewrite has failed; the old table then remains in use}
                   security:
                     type: object
                     required: [open, secrets]
@@ -1469,6 +1471,7 @@ paths:
       operationId: getLog
       tags: [node]
       summary: Returns entries of this node's durable log, as blocks of a hash chain
+      description: Values above 256 bytes are left out.
       parameters:
         - {name: group, in: query, schema: {type: integer, minimum: 0, default: 1}}
         - name: from
@@ -1536,8 +1539,8 @@ paths:
                   last: {type: integer, format: int64}
                   commit: {type: integer, format: int64}
                   count: {type: integer, format: int64}
-                  hash: {type: string}
-                  ok: {type: boolean}
+                  hash: {type: string, description: The hash of the last entry. Nodes that have the same hash at an index have identical logs up to that index}
+                  ok: {type: boolean, description: 'False if the chain is broken; only then are broken_at, file and reason present'}
                   broken_at: {type: integer, format: int64}
                   file: {type: string}
                   reason: {type: string}
@@ -1553,6 +1556,10 @@ paths:
       operationId: getOverview
       tags: [node]
       summary: Returns a report of every member; does not need a quorum
+      description: >-
+        A report has a member's status, the state of its replicas, and samples of its load, latency, disk and memory, taken
+        every second. Reports contain no keys, values, hashes or names of tokens, and are reused for one to three seconds.
+        With more than 16 members, only the report of served_by is complete.
       responses:
         '200':
           description: The reports
@@ -1598,6 +1605,7 @@ paths:
       operationId: getOverviewHistory
       tags: [node]
       summary: Returns the samples of every member, and the states of one group's replicas, in the last ten minutes
+      description: There are up to 600 samples of each node, or 120 with more than 16 members. A restart clears them.
       parameters:
         - {name: group, in: query, schema: {type: integer, minimum: 0, maximum: 24, default: 1}}
       responses:
@@ -1632,6 +1640,26 @@ paths:
       operationId: listEvents
       tags: [node]
       summary: Returns the newest events of all members, oldest first; does not need a quorum
+      description: |
+        The events of removed members are not listed. These are the kinds, with their levels:
+
+        - started (info): A process has started.
+        - stopped (info): A node was shut down by a signal. It then causes no member_down and no member_up.
+        - election (info): A node has become the leader of one or more groups.
+        - leader_lost (warning): A replica has lost contact with its leader, or a leader with its majority.
+        - member_down, member_up (warning, info): A member has stopped responding, or responds again. A node reports only
+          the changes that it has seen since its own start, and a return only if it has reported the failure.
+        - member_added, member_removed (info): The members have changed.
+        - snapshot (info): A node has installed snapshots.
+        - move (info): A move of tablets has begun or finished.
+        - placement (info): The cluster has taken a step of healing, or a pause has begun or ended.
+        - replacement_waits (warning): An unhealthy member is not being replaced, or a shard gets no better replicas, for
+          the given reason.
+        - idempotency_limit (warning): A node has refused writes with too_many_idempotency_keys. Each node reports this at
+          most once a minute.
+        - disk_full, disk_ok (error, info): A node has no free space for new data, or has some again.
+        - damage, repair (error, info): A table is damaged or has diverged, or was repaired.
+        - fault (warning or info): A fault was injected or ended. A request that changes nothing causes no event.
       parameters:
         - {name: since, in: query, description: Omits the events before this time_ms, schema: {type: integer, format: int64, minimum: 0}}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
@@ -1653,10 +1681,10 @@ paths:
                         time: {type: string, format: date-time}
                         time_ms: {type: integer, format: int64}
                         node: {type: string, description: The member that recorded the event}
-                        kind: {type: string, description: docs/admin-api.md lists the kinds}
+                        kind: {type: string, description: The description of the operation lists the kinds}
                         level: {type: string, enum: [info, warning, error]}
-                        group: {type: integer, nullable: true}
-                        groups: {type: array, items: {type: integer}, description: All Raft groups that the event concerns in ascending order}
+                        group: {type: integer, nullable: true, description: 'The only data group that the event concerns, or 0 if it concerns only group 0, and otherwise null'}
+                        groups: {type: array, items: {type: integer}, description: 'All Raft groups that the event concerns, in ascending order; at most group for an event that an older version has recorded'}
                         text: {type: string}
                   unreachable: {type: array, items: {type: string}, description: The members whose events may be missing}
         '400': {$ref: '#/components/responses/Error'}
@@ -1716,19 +1744,19 @@ paths:
                 properties:
                   cluster_id: {type: string}
                   served_by: {type: string}
-                  placement_epoch: {type: integer}
+                  placement_epoch: {type: integer, description: The version of the placement}
                   placement_applied: {type: boolean, description: Whether every member that is up knows placement_epoch}
                   last_backup: {$ref: '#/components/schemas/LastBackup'}
-                  backups: {type: array, items: {$ref: '#/components/schemas/BackupSchedule'}}
-                  archives: {type: array, items: {$ref: '#/components/schemas/ArchiveSchedule'}}
+                  backups: {type: array, items: {$ref: '#/components/schemas/BackupSchedule'}, description: One element for each destination}
+                  archives: {type: array, items: {$ref: '#/components/schemas/ArchiveSchedule'}, description: One element for each destination of a log archive}
                   replacement:
                     type: object
                     description: The automatic replacement of unhealthy members. Except on the leader of group 0, only paused_until_ms is ever set
                     required: [paused_until_ms, obstacle, reason, next, next_in_ms, advice]
                     properties:
-                      paused_until_ms: {type: integer, nullable: true}
-                      obstacle: {type: string, nullable: true, description: 'paused, many_down, moving, not_healthy, no_quorum, disk_full or no_member'}
-                      reason: {type: string, nullable: true}
+                      paused_until_ms: {type: integer, nullable: true, description: The end of a pause of the replacement}
+                      obstacle: {type: string, nullable: true, description: 'What holds up an overdue replacement: paused, many_down, moving, not_healthy, no_quorum, disk_full or no_member'}
+                      reason: {type: string, nullable: true, description: The obstacle as a sentence}
                       next: {type: string, nullable: true, description: The next automatic step if the members continue to behave as they do}
                       next_in_ms: {type: integer, format: int64, nullable: true, description: The time until that step}
                       advice: {type: string, nullable: true, description: What an operator must do because waiting will not help}
@@ -1747,7 +1775,7 @@ paths:
                     type: string
                     enum: [unsharded, shards, replicas, null]
                     nullable: true
-                    description: How the cluster was formed; null until it has formed
+                    description: Whether the cluster was formed without shards, with --shards or with --replicas; null until it has formed
                   format_version: {type: integer, description: The number of the newest stored formats that are enabled}
                   removed: {type: integer, description: The number of removed stores that the cluster remembers}
                   members:
@@ -1758,24 +1786,24 @@ paths:
                         address: {type: string}
                         peer_address: {type: string}
                         store_id: {type: string}
-                        role: {type: string, enum: [learner, voter, non_voter, leaving]}
+                        role: {type: string, enum: [learner, voter, non_voter, leaving], description: 'A learner is a new store that will replace another. Without shards, a non_voter votes in no group. With shards, it does not vote in group 0, but votes in its tablets'}
                         zone: {type: string, nullable: true}
                         shard: {$ref: '#/components/schemas/ShardOfNode'}
-                        live: {type: boolean}
+                        live: {type: boolean, description: 'Whether the member is connected, and was heard within five seconds'}
                         format_version: {type: integer, nullable: true, description: The newest formats that the member knows; null if it is not connected}
                         space: {$ref: '#/components/schemas/Space'}
-                        free_bytes: {type: integer, format: int64, nullable: true}
-                        map_free_bytes: {type: integer, format: int64, nullable: true}
-                        fault: {type: string, nullable: true, description: 'down, restarting, slow_disk, diverged, damaged or lagging'}
-                        replaced: {type: boolean, description: Whether the cluster has replaced the member and has not found it healthy since}
+                        free_bytes: {type: integer, format: int64, nullable: true, description: 'As last reported by the member, like space; its unflushed writes count as used. Null if unknown; the leader knows it for all members'}
+                        map_free_bytes: {type: integer, format: int64, nullable: true, description: 'The space below --map-size, reported like free_bytes'}
+                        fault: {type: string, nullable: true, description: 'down, restarting, slow_disk, diverged, damaged or lagging. Only the voters of group 0 report restarting and lagging'}
+                        replaced: {type: boolean, description: True from the end of the member's automatic replacement until it is healthy or has a shard again}
                         drained: {type: boolean, description: Whether the member leads only if no other can}
                         drain_complete: {type: boolean, description: Whether it is drained and known to lead nothing}
                         log_commit_us: {type: integer, format: int64, nullable: true, description: The median time of its recent log commits}
                         slow_commits: {type: boolean, description: Whether that time is far above that of the other members}
-                        demoted: {type: boolean, description: Whether other members have the votes of this member until it returns}
+                        demoted: {type: boolean, description: Whether other members have or are getting the votes of this member until it returns}
                   shards:
                     type: array
-                    description: All shards, on every node; an unsharded cluster appears as shard 1
+                    description: All shards, on every node; an unsharded cluster appears as shard 1, with tablet 1 as its only tablet
                     items:
                       type: object
                       properties:
@@ -1783,7 +1811,9 @@ paths:
                         members: {type: array, items: {type: string, nullable: true}}
                         guests:
                           type: array
-                          description: Nodes outside the shard that hold replicas of its tablets
+                          description: >-
+                            Nodes outside the shard that hold replicas of its tablets, because it has fewer than three
+                            members, or members in fewer than three zones
                           items: {type: string, nullable: true}
                         leaders:
                           type: array
@@ -1795,15 +1825,15 @@ paths:
                         tablets: {type: array, items: {type: integer}}
                         without_leader:
                           type: array
-                          description: Tablets with no known leader that is in contact with a quorum
+                          description: Tablets with no known leader that is in contact with a quorum; requests for their keys wait or fail
                           items: {type: integer}
                         without_quorum:
                           type: array
-                          description: Tablets in without_leader that have too few connected voters
+                          description: Tablets in without_leader that have too few voters connected to this node
                           items: {type: integer}
-                        keys: {type: integer, format: int64, nullable: true}
+                        keys: {type: integer, format: int64, nullable: true, description: 'As last reported by the leaders; null, like bytes, until this node has a report for every tablet'}
                         bytes: {type: integer, format: int64, nullable: true, description: The size of one copy of the tables}
-                        can_lose: {type: integer}
+                        can_lose: {type: integer, description: 'Like the can_lose of the cluster, for the tablets of this shard'}
                         voters_known: {type: boolean, description: False if this node does not know the voters of a tablet}
                         must_return: {type: array, items: {type: string}, description: The missing voters; present only if a quorum is lost}
                         must_return_count: {type: integer, description: The least number of the missing voters that have to return}
@@ -1828,11 +1858,11 @@ paths:
                         last: {type: integer}
                         commit: {type: integer}
                         applied: {type: integer}
-                        filled: {type: boolean, description: False while this node's replica is new and lacks part of the data}
+                        filled: {type: boolean, description: 'False while this node''s replica is new and lacks part of the data, and while its table is damaged'}
                         voters: {type: array, items: {type: string, nullable: true}}
                         learners: {type: array, items: {type: string, nullable: true}}
-                        outgoing: {type: array, items: {type: string, nullable: true}}
-                        digests: {type: string, enum: [agree, differ, diverged]}
+                        outgoing: {type: array, items: {type: string, nullable: true}, description: The outgoing voters of a joint configuration}
+                        digests: {type: string, enum: [agree, differ, diverged], description: As in /v1/status}
                         differs_at: {type: integer, description: The first index that differs; absent if the digests agree}
                         differing:
                           type: array
@@ -1864,14 +1894,20 @@ paths:
                   can_lose:
                     type: integer
                     nullable: true
-                    description: How many more voters may fail; negative if voters are missing; null until the cluster has formed
+                    description: >-
+                      How many more voters may fail before writes stop, as the minimum over all groups. A negative value is
+                      the number of voters that are missing for a quorum. A voter counts if it is connected, lags by at most
+                      1,024 entries, has intact data, and can store more. A leaving member counts until its replicas have
+                      moved, and a new replica once it votes. Null until the cluster has formed
                   voters_known: {type: boolean, description: False if this node does not know the voters of a tablet}
                   must_return: {type: array, items: {type: string}, description: The missing voters; present only if a quorum is lost}
-                  must_return_count: {type: integer, description: The least number of the missing voters that have to return}
+                  must_return_count: {type: integer, description: 'The least number of the missing voters that have to return. It is the number that the weakest group lacks, so several groups together may need more. If voters_known is false, the node may assume that every replica is needed, and the count may be too high'}
                   survives_zone_loss:
                     type: boolean
                     nullable: true
-                    description: Whether every group has a majority of its voters outside of each zone; null if no member has a zone, or if voters_known is false
+                    description: >-
+                      Whether every group has a majority of its present voters outside of each zone, whichever members are
+                      up; null if no member has a zone, or if voters_known is false
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '421': {$ref: '#/components/responses/UnknownHost'}
@@ -1902,11 +1938,11 @@ paths:
                 properties:
                   group: {type: integer}
                   dry_run: {type: boolean}
-                  changed: {type: boolean}
+                  changed: {type: boolean, description: False if the target is already the leader}
                   from: {type: string, nullable: true}
-                  returns_to: {type: string, nullable: true, description: The preferred leader if it will take the tablet back}
-                  leader: {type: string, nullable: true}
-                  refused: {type: string, nullable: true}
+                  returns_to: {type: string, nullable: true, description: 'With shards, the preferred leader if it will take the tablet back'}
+                  leader: {type: string, nullable: true, description: 'The new leader, or in a dry run the node that would become the leader'}
+                  refused: {type: string, nullable: true, description: 'In a dry run, the code with which the transfer would be refused'}
                   reason: {type: string, nullable: true}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -1935,7 +1971,7 @@ paths:
               required: [address]
               additionalProperties: false
               properties:
-                address: {type: string, description: 'HOST:PORT or HOST:PORT/PEERPORT'}
+                address: {type: string, description: 'HOST:PORT, or HOST:PORT/PEERPORT if the peer port is not PORT + 10000'}
       responses:
         '200': {$ref: '#/components/responses/MemberChange'}
         '202': {$ref: '#/components/responses/MemberChange'}
@@ -2060,7 +2096,7 @@ paths:
               required: [shards]
               additionalProperties: false
               properties:
-                shards: {type: integer, minimum: 1, maximum: 24}
+                shards: {type: integer, minimum: 1, maximum: 24, description: Each of several shards needs two members}
       responses:
         '200': {$ref: '#/components/responses/MemberChange'}
         '202': {$ref: '#/components/responses/MemberChange'}
@@ -2122,7 +2158,7 @@ paths:
                 required: [format_version, changed]
                 properties:
                   format_version: {type: integer}
-                  changed: {type: boolean, description: False if they were already enabled}
+                  changed: {type: boolean, description: 'False if they were already enabled, as they are in a cluster that this version has formed'}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2146,7 +2182,7 @@ paths:
                 type: object
                 required: [number]
                 properties:
-                  number: {type: integer, description: The check is complete when scrub.completed in /v1/status has reached this number}
+                  number: {type: integer, description: The check is complete when scrub.completed in /v1/status has reached this number. The numbers begin at 1 after each restart}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2176,7 +2212,7 @@ paths:
                 type: object
                 required: [number]
                 properties:
-                  number: {type: integer, description: Identifies the rewrite in the defrag field of /v1/status}
+                  number: {type: integer, description: 'The rewrite is complete when defrag in /v1/status has this number, and is not running. The numbers begin at 1 after each restart'}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2862,6 +2898,7 @@ paths:
       operationId: failLink
       tags: [faults]
       summary: Drops all peer traffic with a node, in both directions
+      description: The response is `Broke the link to P` or `The link to P is already broken`.
       parameters: [{$ref: '#/components/parameters/FaultNode'}]
       requestBody:
         required: true
@@ -2891,6 +2928,7 @@ paths:
       operationId: fixLink
       tags: [faults]
       summary: Restores the peer traffic with a node
+      description: The nodes make new connections. The response is `Fixed the link to P` or `The link to P is not broken`.
       parameters: [{$ref: '#/components/parameters/FaultNode'}]
       requestBody:
         required: true
@@ -2920,6 +2958,7 @@ paths:
       operationId: pauseNode
       tags: [faults]
       summary: Makes the event loop sleep once for the given time
+      description: The response, `Pausing for N ms`, is sent before the pause.
       parameters: [{$ref: '#/components/parameters/FaultNode'}]
       requestBody:
         required: true
@@ -3014,6 +3053,7 @@ paths:
       operationId: failProcess
       tags: [faults]
       summary: Ends the process immediately, like SIGKILL; only another member responds
+      description: The node closes the connection. A member that has passed the request on responds with `The process dies`.
       parameters: [{$ref: '#/components/parameters/FaultNode'}]
       responses:
         '200': {$ref: '#/components/responses/Text'}
@@ -3030,7 +3070,10 @@ paths:
       operationId: getDebugState
       tags: [faults]
       summary: Returns internal state of the node; does not need a quorum
-      description: bc accepts the parameters of /v1/log, and kv accepts those of /v1/kv
+      description: >-
+        blockchain (bc) is the same as /v1/log, and kvstore (kv) the same as GET /v1/kv on this replica, each with the same
+        parameters. requestQueue (rq) has the waiting requests, serverList (sl) the members, and brokenLinks (bl) the nodes
+        whose links are broken. An unknown name returns 404 `Does not exist`.
       parameters:
         - name: name
           in: path
@@ -3084,29 +3127,30 @@ paths:
                 properties:
                   version: {type: string}
                   revision: {type: string, enum: [deprecated]}
-                  self: {type: string}
-                  state: {type: integer, enum: [0, 1, 2]}
-                  leader: {type: string, nullable: true}
+                  self: {type: string, description: The address of this node}
+                  state: {type: integer, enum: [0, 1, 2], description: '0 for a follower, 1 for a candidate, 2 for the leader'}
+                  leader: {type: string, nullable: true, description: The address of the leader}
                   has_quorum: {type: boolean}
-                  partner_nodes_count: {type: integer}
-                  log_len: {type: integer}
-                  last_applied: {type: integer}
-                  commit_idx: {type: integer}
-                  leader_commit_idx: {type: integer}
+                  partner_nodes_count: {type: integer, description: The number of peers}
+                  log_len: {type: integer, description: The index of the last entry}
+                  last_applied: {type: integer, description: The applied index}
+                  commit_idx: {type: integer, description: The commit index}
+                  leader_commit_idx: {type: integer, description: The leader's commit index}
                   raft_term: {type: integer}
-                  next_node_idx_count: {type: integer}
-                  match_idx_count: {type: integer}
-                  uptime: {type: integer}
+                  next_node_idx_count: {type: integer, description: The number of next_node_idx_server fields; 0 on followers}
+                  match_idx_count: {type: integer, description: The number of match_idx_server fields; 0 on followers}
+                  uptime: {type: integer, description: Seconds since the node started}
                   self_code_version: {type: integer}
                   enabled_code_version: {type: integer}
-                  readonly_nodes_count: {type: integer}
+                  readonly_nodes_count: {type: integer, description: The number of learners}
                   group: {type: integer, description: The tablet that these fields describe; only in a sharded cluster}
                   shard: {$ref: '#/components/schemas/ShardOfNode'}
                 additionalProperties:
                   type: integer
-                  description: |
-                    partner_node_status_server_<address>, and on the leader
-                    next_node_idx_server_<address> and match_idx_server_<address>
+                  description: >-
+                    partner_node_status_server_<address> is 2 if that peer is connected, and otherwise 0. Only the leader has
+                    next_node_idx_server_<address> and match_idx_server_<address>, the next index and the match index of that
+                    peer.
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '421': {$ref: '#/components/responses/UnknownHost'}
@@ -3205,9 +3249,8 @@ components:
       name: wait
       in: query
       description: >-
-        With 1, the only successful status is 200, which means that the change is complete: a removed node may be turned off, an added
-        or kept node is ready, a drained node leads nothing, the tablets have moved, or all members refuse a removed token. The status is 504 (in_progress) if the
-        wait ends earlier, and 409 (undone) if a later change of the members or shards reverses this change.
+        With 1, the only successful status is 200, which means that the change is complete. See "Waiting for a change" in
+        docs/admin-api.md.
       schema: {type: integer, enum: [0, 1], default: 0}
     WaitTimeout:
       name: timeout
@@ -3336,11 +3379,11 @@ components:
               dry_run: {type: boolean}
               changed: {type: boolean}
               epoch: {type: integer}
-              can_lose_before: {type: integer}
-              can_lose_after: {type: integer}
+              can_lose_before: {type: integer, description: The present can_lose of /v1/cluster}
+              can_lose_after: {type: integer, description: 'The value after all moves, predicted from the nodes that this node reaches. After a wait it is the present value, except on a node that has removed itself'}
               survives_zone_loss: {type: boolean, nullable: true, description: The value of /v1/cluster after the change}
-              bytes_to_move: {type: integer}
-              refused: {type: string, nullable: true}
+              bytes_to_move: {type: integer, description: The approximate amount of data that a new node would receive}
+              refused: {type: string, nullable: true, description: 'In a dry run, the code with which the change would be refused'}
               reason: {type: string, nullable: true}
     Value:
       description: The value. If it was stored with another Content-Type, the response has that type instead.
@@ -3698,13 +3741,13 @@ components:
       required: [group, first, last, commit, blocks, next]
       properties:
         group: {type: integer}
-        first: {type: integer, format: int64}
+        first: {type: integer, format: int64, description: The oldest index; a from below it returns 410 compacted}
         last: {type: integer, format: int64}
         commit: {type: integer, format: int64}
         blocks:
           type: array
           items: {$ref: '#/components/schemas/Block'}
-        next: {type: integer, format: int64, nullable: true}
+        next: {type: integer, format: int64, nullable: true, description: The from of the next page}
     Queues:
       type: object
       description: The work that is waiting on this node, and its limits
@@ -3767,9 +3810,9 @@ components:
         type: {type: string, enum: [genesis, noop, command, configuration]}
         time: {type: string, nullable: true}
         operation: {$ref: '#/components/schemas/LogOperation'}
-        hash: {type: string}
+        hash: {type: string, description: The XXH3-128 of previous_hash and the entry}
         previous_hash: {type: string}
-        status: {type: string, enum: [decided, tentative]}
+        status: {type: string, enum: [decided, tentative], description: 'Entries up to commit are decided; later ones are tentative, and may still be replaced'}
     LogOperation:
       type: object
       nullable: true
@@ -3993,12 +4036,12 @@ components:
             deleted: {type: integer, format: int64, description: The keys of a range that were deleted before the error}
             branch: {type: string, enum: [then, else], description: The branch in which a transaction failed}
             operation: {type: integer, description: The position of the failed operation in that branch}
-    TokenName: {type: string, pattern: '^[^\x00-\x1f\x7f-\x9f"\\]{1,64}$', description: At most 64 bytes of UTF-8}
+    TokenName: {type: string, pattern: '^[^\x00-\x1f\x7f-\x9f"\\]{1,64}$', description: 'At most 64 bytes of UTF-8 without control characters, quotation marks and backslashes; percent-encoded in a path'}
     TokenRights:
       type: object
       required: [name]
       additionalProperties: false
-      description: read and write together have at most 32 prefixes, each of at most 480 bytes
+      description: read and write together have at most 32 prefixes, each of at most 480 bytes. root can be added only with certificate
       properties:
         name: {$ref: '#/components/schemas/TokenName'}
         read: {type: array, items: {type: string}, description: Prefixes of the keys that the token may read}
@@ -4006,7 +4049,7 @@ components:
         admin: {type: boolean, default: false}
         backup: {type: boolean, default: false, description: The token may read snapshots and use /v1/schedule}
         certificate: {type: boolean, default: false, description: The token belongs to a client certificate with this name}
-        any_certificate: {type: boolean, default: false, description: The token stands for verified certificates without their own token}
+        any_certificate: {type: boolean, default: false, description: The token stands for verified certificates without their own token; only one token may have this}
         expires_in: {type: integer, minimum: 1, maximum: 315360000, description: Seconds until the token expires; by default it never does}
     TokenExpiry: {type: integer, format: int64, description: Unix time in milliseconds at which the token expires; absent if it never does}
     LastBackup:
@@ -4019,7 +4062,7 @@ components:
         age_s: {type: integer}
         bytes: {type: integer, format: int64}
         destination: {type: string}
-        interval_s: {type: integer}
+        interval_s: {type: integer, description: The intended interval between backups}
     BackupSchedule:
       type: object
       required: [name, overdue, last]
@@ -4128,7 +4171,7 @@ components:
         leader_transfers: {type: integer}
         disk_stalls: {type: integer}
         revision: {type: integer}
-        caught_up: {type: boolean, description: 'False while the revision may be lower than before a crash or a repair; absent in group 0'}
+        caught_up: {type: boolean, description: 'False during a repair, and after a crash until the replica has reached a leader and applied the end of its log. Its revision may then be far below the writes that it has. Absent in group 0'}
         rows: {type: integer}
         deadlines: {type: integer}
         leases: {type: integer}
@@ -4137,10 +4180,10 @@ components:
         commit_records: {type: integer, description: Committed transactions across tablets whose other parts may be incomplete}
         history_first: {type: integer, description: The oldest revision that this replica can show to a watch; 0 in group 0}
         backfilling: {type: boolean, description: Whether the replica may still get older events of the history from a peer}
-        chain_hash: {type: string, description: Only for a caller with the right admin}
+        chain_hash: {type: string, description: 'Only for a caller with the right admin, which includes a caller without a token on an open node'}
         rows_digest: {type: string, description: Only for a caller with the right admin}
         records_digest: {type: string, description: Only for a caller with the right admin}
-        digests: {type: string, enum: [agree, differ, diverged]}
+        digests: {type: string, enum: [agree, differ, diverged], description: 'The result of comparing digests of the state with the other replicas. With agree, no difference was found. With differ, the members in differing have another state than this node. With diverged, this node differs from most replicas, and returns 503 diverged for everything except the status resources'}
         differs_at: {type: integer, description: The first index that differs; absent if the digests agree}
         differing:
           type: array
@@ -4150,12 +4193,12 @@ components:
         memtable_bytes: {type: integer}
         memtable_keys: {type: integer}
         memtables_frozen: {type: integer}
-        map_used_bytes: {type: integer, format: int64}
+        map_used_bytes: {type: integer, format: int64, description: The size of the table's data}
         file_bytes: {type: integer, format: int64, description: 'The size of the table, including its free pages'}
         table:
           type: string
           enum: [ok, repairing, damaged]
-          description: A damaged table is repairing if a peer with an intact replica is connected
+          description: A damaged table is repairing if a peer with an intact replica is connected, and otherwise damaged
         table_checked: {type: boolean, description: False until the node has verified the table after its start}
         repair_missing_bytes: {type: integer, format: int64, description: The free space that the repair of the table lacks}
         refuses_entries: {type: boolean, description: Whether the log of a damaged replica has reached its bound}
