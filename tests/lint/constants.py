@@ -2,23 +2,28 @@
 """Checks that the figures of the documents equal the constants of the source code.
 
 A page marks a figure with the name of its constant: `480 bytes<!-- KEY_BYTES_MAX -->`. If several
-files define the name differently, the mark also names the file: `<!-- scan.c:LIMIT_MAX -->`.
+files define the name differently, the mark also names the file, and if need be its folder:
+`<!-- scan.c:LIMIT_MAX -->`. A time is converted into the unit that the name has, such as _MS.
 """
 
 import collections
+import fractions
 import glob
 import os
 import re
 import sys
 
 ROOT = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..")
-PAGES = ("README.md", "docs/limits.md")
-MARK = re.compile(r"(?:([\d,.]+)(?: (\w+))?\**)?<!-- ((?:\w+\.[ch]:)?[A-Z][A-Z0-9_]+) -->")
-UNITS = {"KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "TiB": 2**40}
+PAGES = ("*.md", "docs/**/*.md", "bench/*.md", "clients/*/*.md", "examples/*.md")
+MUST_HAVE_MARKS = ("README.md", "docs/limits.md")
+MARK = re.compile(r"(?:(\d[\d,.]*)(?:\s(\w+))?\**)?<!-- ((?:[\w/]+\.[ch]:)?[A-Z][A-Z0-9_]+) -->")
+BYTES = {"KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "TiB": 2**40}
+NANOSECONDS = {"ms": 10**6, "s": 10**9, "seconds": 10**9, "minutes": 60 * 10**9}
+NANOSECONDS_IN_NAMES = {"NS": 1, "US": 10**3, "MS": 10**6, "S": 10**9}
 
 
 def read_definitions():
-    """Returns the expressions of each macro, under both NAME and FILE:NAME."""
+    """Returns the expressions of each macro, under NAME, FILE:NAME and FOLDER/FILE:NAME."""
     definitions = collections.defaultdict(set)
     for path in glob.glob("src/**/*.[ch]", recursive=True) + glob.glob(
         "include/**/*.h", recursive=True
@@ -27,8 +32,9 @@ def read_definitions():
             for name, expression in re.findall(
                 r"(?m)^#define (\w+) +(.*?) *(?:/\*.*)?$", file.read()
             ):
-                for key in (name, f"{os.path.basename(path)}:{name}"):
-                    definitions[key].add((os.path.basename(path), expression))
+                folder, base = path.split("/")[-2:]
+                for key in (name, f"{base}:{name}", f"{folder}/{base}:{name}"):
+                    definitions[key].add((base, expression))
     return definitions
 
 
@@ -53,19 +59,27 @@ def evaluate(definitions, name):
     return values.pop()
 
 
+def factor_of(unit, name):
+    """Returns the number that converts a figure with this unit into the unit of the constant."""
+    suffixes = [word for word in name.split("_") if word in NANOSECONDS_IN_NAMES]
+    if unit in NANOSECONDS and suffixes:
+        return fractions.Fraction(NANOSECONDS[unit], NANOSECONDS_IN_NAMES[suffixes[-1]])
+    return BYTES.get(unit, 1)
+
+
 def main():
     os.chdir(ROOT)
     definitions = read_definitions()
     wrong = []
-    for page in PAGES:
+    for page in (path for pattern in PAGES for path in glob.glob(pattern, recursive=True)):
         with open(page) as file:
             marks = MARK.findall(file.read())
-        if not marks:
+        if not marks and page in MUST_HAVE_MARKS:
             wrong.append(f"{page}: no figure is marked with its constant")
         for figure, unit, name in marks:
             value = evaluate(definitions, name)
-            factor = 1000 if unit == "s" and name.endswith("_MS") else UNITS.get(unit, 1)
-            if not figure or float(figure.replace(",", "")) * factor != value:
+            factor = factor_of(unit, name)
+            if not figure or fractions.Fraction(figure.replace(",", "")) * factor != value:
                 wrong.append(f"{page}: {name} is {value}, but the page has '{figure} {unit}'")
     sys.exit("\n".join(wrong) or 0)
 
