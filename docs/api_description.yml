@@ -5,8 +5,9 @@ info:
   description: |
     A durable, replicated key/value database. docs/api.md and docs/admin-api.md explain how to use this API, and
     docs/older-apis.md does so for /keys, /key-value-store* and /kvs. Only this file describes the fields of the
-    administration API. Every
-    response has the headers Trilith-Revision, Trilith-Causal-Token, Trilith-Node and Cache-Control, which is
+    administration API.
+
+    Every response has the headers Trilith-Revision, Trilith-Causal-Token, Trilith-Node and Cache-Control, which is
     no-store except for the dashboard's files.
     Every resource that supports GET also supports HEAD, except /v1/kv, /v1/watch and leases.
     This file does not describe etcd's API, which the nodes also serve; see docs/etcd.md.
