@@ -1,6 +1,6 @@
 /* fuzz.h - the entry point that every fuzz target defines.
  *
- * Role:       libFuzzer calls the entry point with generated inputs (docs/testing/fuzzing.md).
+ * Role:       libFuzzer calls the entry point with generated inputs (docs/testing/tools.md).
  *             Some unit tests link a fuzz target too, and pass their own inputs.
  * Thread:     one.
  */

@@ -1,4 +1,4 @@
-# Random commands on the real store, and larger memory pages (docs/testing/random-commands.md).
+# Random commands on the real store, and larger memory pages (docs/testing/tools.md).
 noinst_PROGRAMS += trilith-random
 trilith_random_SOURCES = tests/random/compare.c tests/random/generator.c tests/random/main.c \
     tests/random/queue.c tests/random/random.h tests/random/replica.c tests/random/run.c \

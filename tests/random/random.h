@@ -1,4 +1,4 @@
-/* random.h - the parts of the randomised test of the store: docs/testing/random-commands.md.
+/* random.h - the parts of the randomised test of the store: docs/testing/tools.md.
  *
  * Role:       A generator appends commands to the log of a run, and the simulator's model applies
  *             them at once. Two replicas with real files follow, and are compared with the model.

@@ -29,7 +29,7 @@
  * text, so that a test can act at exactly that point.
  *
  * TL_SHIM_PLANT=40 omits the flushes of tables, and =41 the log's redo records and flushes of meta
- * pages: planted bugs (docs/testing/planted-bugs.md) in the program as it ships.
+ * pages: planted bugs (docs/testing/tools.md) in the program as it ships.
  */
 
 #include <dlfcn.h>

@@ -23,7 +23,7 @@ enum node_stage {
     NODE_STAGE_STOPPING = 3
 };
 
-/* The result of comparing digests of the state with other members (docs/admin-api.md). */
+/* The result of comparing state digests with other members (docs/api_description.yml). */
 enum node_digests {
     NODE_DIGESTS_AGREE = 0,
     /* some members' states differ; this replica is not known to be wrong */

@@ -1,7 +1,7 @@
 /* secret.h - the secret file of a cluster, and the keys that are derived from a secret.
  *
  * Role:       Each key is HMAC-SHA-256 (RFC 2104) of a label under the secret's 32 bytes, so all
- *             nodes derive the same keys from one file (docs/security.md). OpenSSL does all
+ *             nodes derive the same keys from one file (docs/threat-model.md). OpenSSL does all
  *             cryptography. secret.c and authority.c depend on no other module, because they are
  *             also a part of libtrilith.
  * Thread:     any.

@@ -1,7 +1,7 @@
 /* message.h - the messages of etcd.proto in their two encodings.
  *
  * Role:       protobuf-c implements protobuf. JSON is converted by walking its descriptors, with
- *             the rules of etcd's gateway (docs/etcd.md).
+ *             the rules of etcd's gateway (docs/etcd-differences.md).
  * Thread:     pure.
  * Ownership:  a decoded message is in the pool, and borrows nothing from its source.
  */

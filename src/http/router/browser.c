@@ -3,7 +3,7 @@
  * A page of any origin can send a request to any address, also to loopback. It cannot read the
  * response, unless it makes its own DNS name resolve to the node (DNS rebinding). Other clients
  * send neither Sec-Fetch-Site nor Origin. Browsers send Sec-Fetch-Site only to https:// and to
- * loopback, and no Origin with most GET requests; docs/security.md describes the consequences.
+ * loopback, and no Origin with most GET requests; docs/threat-model.md has the consequences.
  */
 
 #include "router.h"

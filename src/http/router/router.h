@@ -1,7 +1,7 @@
 /* router.h - passes each request to its handler.
  *
  * Role:       This is the entry point for every protocol. It also denies requests whose caller
- *             lacks the rights that the route needs (docs/security.md).
+ *             lacks the rights that the route needs (docs/tokens.md).
  * Thread:     the loop thread.
  */
 

@@ -267,7 +267,7 @@ struct failure {
     X(REFUSAL_NO_RESTORE, 409, "no_restore", "no restore is under way")                            \
     X(REFUSAL_MISMATCH, 409, "mismatch",                                                           \
       "the rows of the group are not those of the backup; if a client has written while the "      \
-      "restore began, see docs/operations/backup.md")                                              \
+      "restore began, see docs/operations/restore.md")                                             \
     X(REFUSAL_NOT_SEALED, 409, "not_sealed", "every data group must be sealed first")              \
     X(REFUSAL_FAULTS_OFF, 403, "fault_injection_off",                                              \
       "this node was started without --enable-fault-injection")                                    \
