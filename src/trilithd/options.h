@@ -20,15 +20,6 @@
 /* The memory size that the defaults assume. With less memory they are reduced. */
 #define OPTIONS_MEMORY_AMPLE_BYTES ((uint64_t)2 << 30)
 
-/* The figures of the rows that tests/lint/constants.py compares with the manual. The program does
- * not use them; a unit test compares them with the rows. */
-#define OPTIONS_VALUE_BYTES_MAX (2u << 20)
-#define OPTIONS_REQUEST_BYTES_DEFAULT (1536u << 10)
-#define LOG_RETAIN_DEFAULT (128u << 20)
-#define IDEMPOTENCY_RECORDS_DEFAULT 262144u
-#define IDEMPOTENCY_RECORDS_MAX (16u << 20)
-#define TABLE_MAP_MAX (16ull << 40)
-
 /* The sizes of LMDB's maps. */
 struct map_sizes {
     size_t table_bytes;    /* the limit of each table */

@@ -17,6 +17,10 @@ ROOT = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..")
 PAGES = ("*.md", "docs/**/*.md", "bench/*.md", "clients/*/*.md", "examples/*.md")
 MUST_HAVE_MARKS = ("README.md", "docs/limits.md")
 MARK = re.compile(r"(?:(\d[\d,.]*)(?:\s(\w+))?\**)?<!-- ((?:[\w/]+\.[ch]:)?[A-Z][A-Z0-9_]+) -->")
+# A SIZE or COUNT row of the options defines ID_DEFAULT, ID_MIN and ID_MAX.
+OPTION_ROW = re.compile(
+    r'(?:SIZE|COUNT)\(([A-Z_]+),(?:\s+"?[\w-]+"?,){2,3}\s+\w+\.\w+,' + r"\s+(\S+)," * 3
+)
 BYTES = {"KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "TiB": 2**40}
 NANOSECONDS = {"ms": 10**6, "s": 10**9, "seconds": 10**9, "minutes": 60 * 10**9}
 NANOSECONDS_IN_NAMES = {"NS": 1, "US": 10**3, "MS": 10**6, "S": 10**9}
@@ -35,6 +39,12 @@ def read_definitions():
                 folder, base = path.split("/")[-2:]
                 for key in (name, f"{base}:{name}", f"{folder}/{base}:{name}"):
                     definitions[key].add((base, expression))
+    with open("include/trilith/base/option_table.h") as file:
+        for name, *texts in OPTION_ROW.findall(file.read().replace("\\\n", "")):
+            for suffix, text in zip(("DEFAULT", "MIN", "MAX"), texts):
+                if size := re.fullmatch(r'"(\d+)(\w*)"', text):
+                    value = int(size[1]) * BYTES.get(size[2], 1)
+                    definitions[f"{name}_{suffix}"].add(("option_table.h", str(value)))
     return definitions
 
 
