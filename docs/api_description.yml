@@ -1413,12 +1413,12 @@ paths:
                       completed: {type: integer, description: Complete scrubs since the node started}
                       age_s: {type: integer, description: 'Seconds since the last complete scrub, or since a start if there was none'}
                   pages_rewritten: {type: integer, description: 'Pages that scrubs found damaged on the disk, and rewrote from memory'}
-                  tables_damaged: {type: integer, description: Tables found to be damaged since the node started}
+                  tables_damaged: {type: integer, description: 'Tables found to be damaged since the node started, also by a scrub'}
                   tables_repaired: {type: integer, description: Tables repaired since the node started}
                   logs_damaged: {type: integer, description: Times that a log had damaged entries that were not needed}
                   aborted_jobs:
                     type: array
-                    description: The last job of each kind that the node has aborted for lack of progress or space
+                    description: The last job of each kind that the node has aborted since its start, for lack of progress or space
                     items:
                       type: object
                       properties:
