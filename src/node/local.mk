@@ -107,6 +107,7 @@ libnode_a_SOURCES += \
 
 libnode_a_SOURCES += \
     src/node/rules/flush_costs.c src/node/rules/flush_costs.h \
+    src/node/rules/freeze.c src/node/rules/freeze.h \
     src/node/rules/health.c src/node/rules/health.h \
     src/node/rules/interval_tree.c src/node/rules/interval_tree.h \
     src/node/rules/lease_clock.c src/node/rules/lease_clock.h \

@@ -148,7 +148,7 @@ tests_unit_test_placement_LDADD = libplacement.a libraft.a libwire.a libbase.a $
 check_PROGRAMS += tests/unit/test_node
 tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/node/test_node_defrag.c \
     tests/unit/node/test_node_rebuild.c tests/unit/node/test_flush_costs.c \
-    tests/unit/node/test_node_optional_rebuild.c \
+    tests/unit/node/test_node_optional_rebuild.c tests/unit/node/test_freeze.c \
     tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
     tests/unit/node/node_cluster.c tests/unit/node/test_interval_tree.c \
     tests/lib/placement_pool.c tests/unit/node/test_log_time.c \

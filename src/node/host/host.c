@@ -703,10 +703,9 @@ const struct node_space *node_space_now(struct node *node)
     return &node->store.space;
 }
 
-bool node_is_low_on_space(struct node *node)
+bool node_space_is_low(const struct node *node, const struct node_space *space)
 {
-    uint64_t free_bytes_min = node->options.free_bytes_min;
-    return node_space_now(node)->free_bytes / LOW_FACTOR < free_bytes_min;
+    return space->free_bytes / LOW_FACTOR < node->options.free_bytes_min;
 }
 
 raft_id node_tablet_leader(const struct node *node, raft_group tablet)

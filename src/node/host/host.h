@@ -173,7 +173,7 @@ void node_space_check(const struct node *node, struct node_space *out_space);
 const struct node_space *node_space_now(struct node *node);
 /* Returns whether free disk space is so low that memtables should be kept small. A flush needs
  * space for a copy of each LMDB page that it changes, so a small flush needs less. */
-bool node_is_low_on_space(struct node *node);
+bool node_space_is_low(const struct node *node, const struct node_space *space);
 /* Returns MEMTABLE_BYTES_MAX, enlarged as far as the node's memory and this free space allow. */
 uint64_t node_memtable_bytes_max(const struct node *node, const struct node_space *space);
 

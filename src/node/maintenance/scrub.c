@@ -255,7 +255,7 @@ static bool has_grown(const struct node_group *group)
     struct node *node = group->node;
     uint64_t before = node->scrub.job.whole.table_file_bytes;
     uint64_t allowed = TL_MAX(before / SCRUB_GROWTH_SHARE, node_limit(node, SCRUB_GROWTH_BYTES));
-    if (node_is_low_on_space(node)) allowed = 0;
+    if (node_space_is_low(node, node_space_now(node))) allowed = 0;
     return table_file_bytes(group->storage.table) > before + allowed;
 }
 

@@ -1,12 +1,8 @@
 /* flush.c - writes applied changes from memory to the group's LMDB table.
  *
- * Changes collect in the active memtable (an in-memory write buffer). When it is full or old, or a
- * flush is requested, it is frozen: it becomes read-only, and a new memtable takes its place. A
- * background job then writes the frozen memtable to the table.
- *
- * To save memory, a node normally freezes a memtable at a *small size*, well before it is full. It
- * lets memtables become large only while their flushes would take too much time otherwise
- * (rules/flush_costs.h).
+ * Changes collect in the active memtable (an in-memory write buffer). When rules/freeze.h says so,
+ * it is frozen: it becomes read-only, and a new memtable takes its place. A background job then
+ * writes the frozen memtable to the table.
  *
  * A memtable is frozen only between two log entries, and keeps a copy of the group's state (such as
  * the applied index) at that point. An entry is applied only once it is durable in this node's log,
@@ -20,29 +16,6 @@
 
 #include "replica.h"
 
-/* A flush may write at most 1/FLUSH_SPACE_SHARE of the free disk space, because LMDB is
- * copy-on-write: it frees the old pages only after it has written all new ones. When the disk is
- * nearly full, the memtable size limits are also divided by LOW_SPACE_MEMTABLE_SHARE. */
-#define FLUSH_SPACE_SHARE 4u
-#define FLUSH_SPACE_MIN (64u * 1024u * 1024u)
-#define LOW_SPACE_MEMTABLE_SHARE 8u
-#define LOW_SPACE_LOG_BYTES (16u * 1024u * 1024u) /* the entries of all active memtables then */
-#define SMALL_MEMTABLE_SHARE 2u /* a small memtable may have 1/2 of the memory of its flush */
-#define IDLE_MEMTABLE_SHARE 64u /* a memtable below 1/64 of the maximum size counts as idle */
-/* The factor by which a memtable's maximum age is multiplied while its replica is being removed
- * from this node. The LMDB table will be deleted, so flushing to it would only take disk bandwidth
- * from snapshot transfers. The age is still bounded, because the removal may never finish. */
-#define LEAVING_AGE_FACTOR 12u
-/* The factor by which a memtable's maximum age is multiplied on a busy node. Fewer, larger flushes
- * write less, because more of the changed rows share an LMDB page. A node is busy if it appends
- * BUSY_BYTES to its log within 1/BUSY_AGE_SHARE of the normal maximum age. */
-#define BUSY_AGE_FACTOR 6u
-#define BUSY_BYTES (512u * 1024u)
-#define BUSY_AGE_SHARE 5u
-/* The factors for a memtable that has only renewals and ticks (a minute), or only ticks that have
- * changed nothing (an hour). These entries never end, and a restart replays them quickly. */
-#define RENEWALS_AGE_FACTOR 12u
-#define TICKS_AGE_FACTOR 720u
 /* The number of bytes of past watch events that a table keeps, so that watches can resume after a
  * restart. */
 #define HISTORY_KEPT_BYTES (8u * 1024u * 1024u)
@@ -80,139 +53,105 @@ static void flush_check(const struct node_group *group)
     }
 }
 
-static bool can_freeze(const struct node_group *group)
-{
-    /* Apply waits at a flush point, and must not wait there for the flushes of an overload. */
-    uint32_t count_max = node_group_is_at_flush_point(group) ? VIEW_FROZEN_MAX : NODE_FROZEN_MAX;
-    return views_frozen_count(group->storage.views) < count_max;
-}
-
-static uint32_t age_factor_of(const struct node_group *group, const struct buf *entry)
+static enum memtable_content content_of(const struct node_group *group, const struct buf *entry)
 {
     bool has_events = group->state.group.revision != group->flush.memtable_revision;
-    if (has_events || entry_type_of(entry) != ENTRY_COMMAND) return 1;
+    if (has_events || entry_type_of(entry) != ENTRY_COMMAND) return MEMTABLE_CHANGES;
     enum command_type type = command_type_of(entry_payload(entry));
-    if (type != COMMAND_TICK) return command_has_flag(type, CMD_RENEWAL) ? RENEWALS_AGE_FACTOR : 1;
+    if (type != COMMAND_TICK)
+        return command_has_flag(type, CMD_RENEWAL) ? MEMTABLE_RENEWALS : MEMTABLE_CHANGES;
     bool has_items = memtable_keys_count(views_active(group->storage.views)) > 0;
-    return has_items ? RENEWALS_AGE_FACTOR : TICKS_AGE_FACTOR;
+    return has_items ? MEMTABLE_RENEWALS : MEMTABLE_TICKS;
 }
 
 void node_group_note_applied(struct node_group *group, const struct buf *entry)
 {
     struct group_flush *flush = &group->flush;
-    uint32_t factor = age_factor_of(group, entry);
+    enum memtable_content content = content_of(group, entry);
     if (flush->memtable_began_ns == 0) flush->memtable_entries_bytes = 0;
-    if (flush->memtable_began_ns == 0 || factor < flush->memtable_age_factor) {
+    if (flush->memtable_began_ns == 0 || content < flush->memtable_content) {
         flush->memtable_began_ns = TL_MAX(group->node->now_ns, 1u);
-        flush->memtable_age_factor = factor;
+        flush->memtable_content = content;
     }
     flush->memtable_entries_bytes += entry->count;
 }
 
-/* Returns the maximum age of the active memtable on a busy node. Entries that change nothing never
- * fill a memtable, but the log keeps them, so the age is scaled only while they are small. */
-static uint64_t busy_age_ns(const struct node_group *group, uint64_t age_ns)
+/* ---- the inputs of rules/freeze.h ---- */
+
+static struct memtable_facts facts_of(const struct node_group *group)
 {
-    const struct node *node = group->node;
-    uint64_t bytes_max = node_memtable_bytes_max(node, &node->store.space);
-    bool is_small = group->flush.memtable_entries_bytes * node->flush.busy_groups_count < bytes_max;
-    return BUSY_AGE_FACTOR * age_ns * (is_small ? bytes_max / MEMTABLE_BYTES_MAX : 1);
+    const struct group_flush *flush = &group->flush;
+    const struct memtable *active = views_active(group->storage.views);
+    return (struct memtable_facts){
+        .bytes = memtable_bytes(active),
+        .pages = memtable_pages(active),
+        .keys_count = memtable_keys_count(active),
+        .entries_bytes = flush->memtable_entries_bytes,
+        .began_ns = flush->memtable_began_ns,
+        .content = flush->memtable_content,
+        .permille = flush->memtable_permille,
+        .frozen_count = views_frozen_count(group->storage.views),
+        .has_reached_small = flush->costs.has_reached_small,
+        .is_damaged = group->repair.is_damaged,
+        .is_at_checkpoint = node_group_is_at_flush_point(group),
+        .is_wanted = flush->wanted_index <= group->state.group.index &&
+                     flush->wanted_index > memtable_first(active),
+        .is_stopping = group->node->is_stopping && flush->durable_index < flush->stop_index,
+    };
 }
 
-/* Returns the time at which the active memtable is old enough to be frozen (closed to writes and
- * queued for flushing). In a sharded cluster each group uses a random fraction of the maximum age.
- * Otherwise all groups would flush at once and delay the log's writes. */
-static uint64_t aged_ns(const struct node_group *group)
+/* Returns the limits that follow from the last measurement of the free space. */
+static struct memtable_limits limits_of(const struct node *node)
 {
-    TL_ASSERT(group->flush.memtable_began_ns != 0);
-    /* The flush would begin no earlier, and the rest of the memtable's capacity would be lost. */
-    if (views_frozen_count(group->storage.views) > 0) return NODE_NEVER;
+    return (struct memtable_limits){
+        .full = {node_memtable_bytes_max(node, &node->store.space), node->options.flush_bytes},
+        .small_flush_bytes = node->options.small_flush_bytes,
+        .rows_max = node->options.memtable_rows_max,
+        .age_ns = node->options.memtable_age_ns,
+        .free_bytes = node->store.space.free_bytes,
+        .busy_until_ns = node->flush.load.busy_until_ns,
+        .divisor = TL_MAX(node->options.limits_divisor, 1u),
+        .groups_count = node->groups_count - 1,
+        .busy_groups_count = node->flush.busy_groups_count,
+        .is_sharded = node_is_sharded(node),
+        .is_low_on_space = node_space_is_low(node, &node->store.space),
+        .is_large = node->flush.sizing.is_large,
+    };
+}
 
-    uint64_t age_ns = group->node->options.memtable_age_ns;
-    if (node_is_sharded(group->node)) age_ns = age_ns / 1000 * group->flush.memtable_permille;
-    bool is_aged = group->node->now_ns >= group->flush.memtable_began_ns + age_ns;
-    if (is_aged && node_group_is_leaving(group)) age_ns *= LEAVING_AGE_FACTOR;
-    uint64_t began_ns = group->flush.memtable_began_ns;
-    uint64_t quiet_ns =
-        TL_MIN(group->node->flush.busy_until_ns, began_ns + busy_age_ns(group, age_ns));
-    return TL_MAX(began_ns + age_ns * group->flush.memtable_age_factor, quiet_ns);
+/* Returns the limits after renewing an old measurement, if the free space matters to the group. */
+static struct memtable_limits measure_limits(const struct node_group *group)
+{
+    if (!group->repair.is_damaged) node_space_now(group->node);
+    return limits_of(group->node);
+}
+
+static enum freeze_reason decide(const struct node_group *group, struct memtable_facts *facts,
+                                 const struct memtable_limits *limits, uint64_t *out_due_ns)
+{
+    /* This runs for each entry, so the placement is searched only if the result matters. */
+    uint64_t now_ns = group->node->now_ns;
+    facts->is_leaving = freeze_is_old(facts, limits, now_ns) && node_group_is_leaving(group);
+    return freeze_decide(facts, limits, now_ns, out_due_ns);
 }
 
 uint64_t node_group_freeze_deadline(const struct node_group *group)
 {
     if (group->flush.memtable_began_ns == 0 || !node_group_is_table_usable(group))
         return NODE_NEVER;
-    return aged_ns(group);
-}
-
-static void measure_load(struct node *node)
-{
-    uint64_t bytes = node->metrics.bytes_appended_count;
-    if (bytes - node->flush.measured_bytes < node_limit(node, BUSY_BYTES)) return;
-    uint64_t span_ns = node->options.memtable_age_ns / BUSY_AGE_SHARE;
-    if (node->now_ns - node->flush.measured_ns <= span_ns)
-        node->flush.busy_until_ns = node->now_ns + span_ns;
-    node->flush.measured_bytes = bytes;
-    node->flush.measured_ns = node->now_ns;
-}
-
-/* Returns the maximum number of LMDB pages that one flush of the group may write. Each group's LMDB
- * table keeps the page buffers of its flushes while it is busy. To bound their total memory, the
- * node's limit is divided equally among all data groups, including the idle ones. */
-static uint64_t flush_pages_max(const struct node_group *group, uint64_t flush_bytes)
-{
-    struct node *node = group->node;
-    uint64_t free_bytes = node_space_now(node)->free_bytes;
-    uint64_t space_bytes =
-        TL_MAX(free_bytes / FLUSH_SPACE_SHARE, TL_MIN(free_bytes, FLUSH_SPACE_MIN));
-    uint64_t bytes = TL_MIN(flush_bytes, space_bytes) / TL_MAX(node->groups_count - 1, 1u);
-    if (node_is_low_on_space(node)) bytes /= LOW_SPACE_MEMTABLE_SHARE;
-    return bytes / 1000 * group->flush.memtable_permille / MEMTABLE_PAGE_BYTES;
-}
-
-/* Returns the larger of `fill` and the used thousandths of a limit. */
-static uint64_t raise_fill(uint64_t fill, uint64_t used, uint64_t limit)
-{
-    return TL_MAX(fill, used * 1000 / TL_MAX(limit, 1u));
-}
-
-/* Returns the used thousandths of the active memtable's nearest limit, if the node's memtables
- * share scaled_bytes, and the pages of its flushes share flush_bytes. */
-static uint64_t fill_within(const struct node_group *group, uint64_t scaled_bytes,
-                            uint64_t flush_bytes)
-{
-    if (!has_memtable(group)) return 0;
-    TL_ASSERT(group->flush.memtable_permille > 0);
-    const struct memtable *active = views_active(group->storage.views);
-
-    /* The memtables of a damaged table are never flushed, so only the limits on memory apply. */
-    uint64_t fill = 0;
-    bool is_flushed = !group->repair.is_damaged;
-    uint64_t permille = (is_flushed ? group->flush.memtable_permille : 1000) /
-                        TL_MAX(group->node->flush.busy_groups_count, 1u);
-    if (is_flushed && node_is_low_on_space(group->node)) {
-        permille /= LOW_SPACE_MEMTABLE_SHARE;
-        /* The log cannot delete entries before their flush, even if they have changed nothing. */
-        uint64_t log_bytes = group->flush.memtable_entries_bytes * (group->node->groups_count - 1);
-        fill = raise_fill(fill, log_bytes, LOW_SPACE_LOG_BYTES + 1);
-    }
-    if (is_flushed)
-        fill = raise_fill(fill, memtable_pages(active), flush_pages_max(group, flush_bytes) + 1);
-
-    uint64_t bytes_max = node_limit(group->node, scaled_bytes);
-    fill = raise_fill(fill, memtable_bytes(active), bytes_max * permille / 1000);
-
-    uint64_t rows_max = scaled_bytes / (MEMTABLE_BYTES_MAX / MEMTABLE_ROWS_MAX) * permille;
-    uint64_t option = group->node->options.memtable_rows_max;
-    if (option != 0) rows_max = TL_MIN(rows_max, option * group->flush.memtable_permille);
-    return raise_fill(fill, memtable_keys_count(active), rows_max / 1000);
+    struct memtable_facts facts = facts_of(group);
+    const struct memtable_limits limits = limits_of(group->node);
+    uint64_t due_ns = NODE_NEVER;
+    decide(group, &facts, &limits, &due_ns);
+    return due_ns;
 }
 
 uint64_t node_group_memtable_fill(const struct node_group *group)
 {
-    const struct node *node = group->node;
-    return fill_within(group, node_memtable_bytes_max(node, &node->store.space),
-                       node->options.flush_bytes);
+    if (!has_memtable(group)) return 0;
+    const struct memtable_facts facts = facts_of(group);
+    const struct memtable_limits limits = measure_limits(group);
+    return freeze_fill(&facts, &limits, limits.full);
 }
 
 bool node_group_is_memtable_full(const struct node_group *group)
@@ -222,46 +161,18 @@ bool node_group_is_memtable_full(const struct node_group *group)
 
 /* ---- small and large memtables ---- */
 
-static uint64_t small_flush_bytes(const struct node *node)
+static uint64_t small_pages(const struct node *node)
 {
-    return TL_MIN(node->options.small_flush_bytes, node->options.flush_bytes);
-}
-
-static uint64_t small_memtable_bytes(const struct node *node)
-{
-    uint64_t bytes = TL_MAX(small_flush_bytes(node) / SMALL_MEMTABLE_SHARE, MEMTABLE_BYTES_MAX);
-    return TL_MIN(bytes, node_memtable_bytes_max(node, &node->store.space));
+    const struct memtable_limits limits = limits_of(node);
+    return freeze_small_size(&limits).flush_bytes / MEMTABLE_PAGE_BYTES;
 }
 
 /* Returns whether the two sizes differ. They may not with --flush-memory, or with little memory. */
 static bool can_grow(const struct node *node)
 {
-    return small_flush_bytes(node) < node->options.flush_bytes ||
-           small_memtable_bytes(node) < node_memtable_bytes_max(node, &node->store.space);
-}
-
-/* Measures the load if the active memtable has just reached the small size. That size is never
- * above the size of a full memtable. */
-static void check_small_size(struct node_group *group)
-{
-    const struct node *node = group->node;
-    struct group_flush *flush = &group->flush;
-    if (flush->costs.has_reached_small) return;
-
-    if (fill_within(group, small_memtable_bytes(node), small_flush_bytes(node)) < 1000) return;
-    flush_costs_record_small(&flush->costs, memtable_pages(views_active(group->storage.views)),
-                             node->now_ns - flush->memtable_began_ns);
-}
-
-/* Returns whether the active memtable should be frozen because of its size. While an earlier
- * memtable is being flushed, it may always grow until it is full, so a short stall of the disk
- * delays no writes. */
-static bool has_final_size(const struct node_group *group)
-{
-    if (!group->flush.costs.has_reached_small) return false;
-    if (!group->node->flush.sizing.is_large && views_frozen_count(group->storage.views) == 0)
-        return true;
-    return node_group_is_memtable_full(group);
+    const struct memtable_limits limits = limits_of(node);
+    struct memtable_size small = freeze_small_size(&limits);
+    return small.flush_bytes < limits.full.flush_bytes || small.bytes < limits.full.bytes;
 }
 
 static void choose_size(struct node *node)
@@ -272,8 +183,7 @@ static void choose_size(struct node *node)
 
     struct flush_sizing *sizing = &node->flush.sizing;
     bool was_large = sizing->is_large;
-    uint64_t utilization =
-        flush_sizing_choose(sizing, rate, small_flush_bytes(node) / MEMTABLE_PAGE_BYTES);
+    uint64_t utilization = flush_sizing_choose(sizing, rate, small_pages(node));
     if (sizing->is_large == was_large) return;
 
     if (sizing->is_large) {
@@ -290,7 +200,9 @@ static void choose_size(struct node *node)
  * empty memtable is not counted, which leaves its share to the others. */
 void node_share_memtables(struct node *node)
 {
-    measure_load(node);
+    uint32_t divisor = TL_MAX(node->options.limits_divisor, 1u);
+    freeze_load_record(&node->flush.load, node->metrics.bytes_appended_count,
+                       node->options.memtable_age_ns, divisor, node->now_ns);
     /* During a flush the writes may be delayed, which does not mean that the load has fallen. */
     if (node->flush.sizing.is_large && !node_is_flushing(node)) choose_size(node);
 
@@ -298,7 +210,7 @@ void node_share_memtables(struct node *node)
     for (uint32_t i = 0; i < node->groups_count; i++) {
         TL_ASSERT(node->groups[i]->storage.views != NULL);
         size_t bytes = memtable_bytes(views_active(node->groups[i]->storage.views));
-        busy_count += bytes > node_limit(node, MEMTABLE_BYTES_MAX) / IDLE_MEMTABLE_SHARE;
+        busy_count += freeze_is_busy_group(bytes, divisor);
     }
     node->flush.busy_groups_count = TL_MAX(busy_count, 1u);
 }
@@ -334,20 +246,6 @@ bool node_group_is_at_flush_point(const struct node_group *group)
     return false;
 }
 
-static bool freeze_is_due(const struct node_group *group)
-{
-    const struct node *node = group->node;
-    if (group->repair.is_damaged) return node_group_is_memtable_full(group);
-    if (node_group_is_at_flush_point(group)) return true;
-    raft_index wanted = group->flush.wanted_index;
-    if (wanted > memtable_first(views_active(group->storage.views)) &&
-        wanted <= group->state.group.index) {
-        return true;
-    }
-    if (has_final_size(group) || node->now_ns >= aged_ns(group)) return true;
-    return node->is_stopping && group->flush.durable_index < group->flush.stop_index;
-}
-
 /* Adds about bytes_max of the history's events after the memtable's first revision to the next
  * flush. */
 static void attach_history(struct node_group *group, struct history *history,
@@ -379,19 +277,19 @@ static void attach_histories(struct node_group *group)
     bool is_tablet = node_is_sharded(node);
     size_t kept_bytes =
         (size_t)node_limit(node, is_tablet ? TABLET_HISTORY_KEPT_BYTES : HISTORY_KEPT_BYTES);
-    size_t bytes = kept_bytes / (has_final_size(group) ? BUSY_HISTORY_SHARE : 1);
+    size_t bytes = kept_bytes / (group->flush.was_filled ? BUSY_HISTORY_SHARE : 1);
     attach_history(group, state->history, ENV_KEY_HISTORY, bytes, kept_bytes);
     size_t deletions_bytes =
         (size_t)node_limit(node, is_tablet ? TABLET_DELETIONS_KEPT_BYTES : NODE_DELETIONS_BYTES);
     attach_history(group, state->deletions, ENV_KEY_DELETIONS, deletions_bytes, deletions_bytes);
 }
 
-static void freeze(struct node_group *group)
+static void freeze(struct node_group *group, bool is_filled)
 {
     struct node *node = group->node;
     flush_check(group);
     TL_ASSERT(group->snapshot.installing == NULL);
-    group->flush.was_filled = has_final_size(group);
+    group->flush.was_filled = is_filled;
     node_throttle_record_freeze(group);
 
     uint32_t frozen_count = views_frozen_count(group->storage.views);
@@ -416,8 +314,20 @@ static void freeze(struct node_group *group)
 void node_group_maybe_freeze(struct node_group *group)
 {
     if (!node_group_may_apply(group) || !has_memtable(group)) return;
-    check_small_size(group);
-    if (freeze_is_due(group) && can_freeze(group)) freeze(group);
+    struct memtable_facts facts = facts_of(group);
+    const struct memtable_limits limits = measure_limits(group);
+
+    /* The time until the small size measures the load, even if the memtable then grows further. */
+    if (!facts.has_reached_small &&
+        freeze_fill(&facts, &limits, freeze_small_size(&limits)) >= 1000) {
+        flush_costs_record_small(&group->flush.costs, facts.pages,
+                                 group->node->now_ns - facts.began_ns);
+        facts.has_reached_small = true;
+    }
+
+    uint64_t due_ns = NODE_NEVER;
+    if (decide(group, &facts, &limits, &due_ns) != FREEZE_NONE)
+        freeze(group, freeze_decide_size(&facts, &limits) != FREEZE_NONE);
 }
 
 void node_group_want_flush(struct node_group *group, raft_index index)
@@ -486,8 +396,7 @@ void node_group_flushed_in_place(struct node_group *group)
     uint64_t spent_ns = node->now_ns - node->flush.began_ns;
     flush_costs_record_in_place(&group->flush.costs, pages, spent_ns);
     if (is_sample && !node->flush.sizing.is_large && can_grow(node)) {
-        flush_sizing_record(&node->flush.sizing, pages, spent_ns,
-                            small_flush_bytes(node) / MEMTABLE_PAGE_BYTES);
+        flush_sizing_record(&node->flush.sizing, pages, spent_ns, small_pages(node));
         choose_size(node);
     }
 
@@ -504,7 +413,7 @@ void node_group_flushed(struct node_group *group, uint64_t began_ns)
             sizeof group->flush.frozen_order - sizeof group->flush.frozen_order[0]);
     group->flush.is_oldest_small = false;
     node_throttle_record_flush(group, began_ns);
-    if (node->now_ns >= node->flush.busy_until_ns)
+    if (node->now_ns >= node->flush.load.busy_until_ns)
         raft_shrink_cache(group->raft, QUIET_CACHE_BYTES);
 
     /* Measure the free space again, because the flush may have changed it. */

@@ -6,6 +6,7 @@
 #include <limits.h>
 
 #include "../rules/flush_costs.h"
+#include "../rules/freeze.h"
 #include "trilith/node/admin.h"
 #include "trilith/store/view.h"
 
@@ -63,11 +64,10 @@ struct group_flush {
     /* a random scale factor, in thousandths, for the size and age at which the active memtable is
      * frozen for flushing; it keeps replicas from all flushing at the same time */
     uint32_t memtable_permille;
-    /* the factor of the active memtable's maximum age; above 1 if it has only renewals and ticks */
-    uint32_t memtable_age_factor;
+    enum memtable_content memtable_content;
     uint64_t memtable_entries_bytes; /* the size of the log entries of the active memtable */
     uint64_t memtable_revision;      /* the group's revision when the active memtable was begun */
-    /* when the active memtable got its first entry with that factor; 0 if it is empty */
+    /* when the active memtable got its first entry of that content; 0 if it is empty */
     uint64_t memtable_began_ns;
     /* The node-wide sequence numbers of the frozen memtables, oldest first. The memtable with the
      * node's lowest number is flushed next. */
@@ -91,11 +91,7 @@ struct node_flush {
     uint64_t recent_cost; /* the decaying sum of the costs of large flushes (node_write_cost()) */
     uint64_t recent_ns;   /* the same sum of their durations */
     struct flush_sizing sizing;
-    uint64_t measured_bytes; /* the bytes that had been appended to the log at measured_ns */
-    uint64_t measured_ns;
-    /* the time until which the node counts as busy with writes, and so lets memtables exceed their
-     * usual maximum age before it flushes them */
-    uint64_t busy_until_ns;
+    struct freeze_load load;
     /* The number of groups with many recent writes, at least 1. Their memtables share the memory
      * limit of one memtable. */
     uint32_t busy_groups_count;
