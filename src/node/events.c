@@ -19,12 +19,18 @@ static void report_undeleted(struct node_group *group, raft_index index)
     }
 }
 
+static void installed(struct node_group *group)
+{
+    node_install_done(group);
+    node_repair_reset(group);
+}
+
 static void table_switched(struct node_group *group)
 {
     if (group == group->node->snapshots.rebuilding) {
         node_rebuild_switched(group->node);
     } else {
-        node_install_done(group);
+        installed(group);
     }
 }
 
@@ -74,7 +80,7 @@ static void batch_done(struct node *node, struct node_batch *batch)
         }
 
         if (op->install != NULL) {
-            node_install_done(group);
+            installed(group);
         } else if (op->out_has_base) {
             raft_compacted(raft, &op->out_base);
             node_group_report_unarchived(group, op->out_base.index,
@@ -271,7 +277,7 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
     }
 
     if (message.type == RAFT_TIMEOUT_NOW &&
-        (node->digests.is_diverged || group->repair.is_damaged)) {
+        (node->digests.is_diverged || node_group_is_damaged(group))) {
         /* ignore the leadership transfer: this replica must not lead */
         raft_message_clear(&message);
         return TL_OK;

@@ -316,9 +316,9 @@ void node_get_group_status(const struct node *node, raft_group group,
         .is_backfilling = node_is_backfilling(node, found->id),
         .has_caught_up = node_group_has_caught_up(found) && !node_group_lags_reads(found),
         .intent_age_ms = node_group_intent_age_ns(found) / 1000000u,
-        .is_damaged = found->repair.is_damaged,
-        .is_unchecked = found->repair.is_unchecked,
-        .has_healthy_peer = found->repair.is_damaged && node_group_has_healthy_peer(found),
+        .is_damaged = node_group_is_damaged(found),
+        .is_unchecked = node_group_is_unchecked(found),
+        .has_healthy_peer = node_group_is_damaged(found) && node_group_has_healthy_peer(found),
         .is_log_full = found->repair.is_log_full,
         .repair_missing_bytes = found->repair.missing_bytes,
         .frozen_count = views_frozen_count(found->storage.views),
@@ -328,13 +328,13 @@ void node_get_group_status(const struct node *node, raft_group group,
     const struct memtable *active = views_active(found->storage.views);
     out_status->memtable_bytes = memtable_bytes(active);
     out_status->memtable_keys_count = memtable_keys_count(active);
-    if (found->state.group.index < found->apply.replay_target) {
-        out_status->replay_left = found->apply.replay_target - found->state.group.index;
+    if (found->state.group.index < found->core.replay_target) {
+        out_status->replay_left = found->core.replay_target - found->state.group.index;
     }
 
     raft_get_status(found->raft, &out_status->raft);
     raft_get_runs(found->raft, &out_status->runs);
-    out_status->is_filled = !found->replica.is_muted && !found->repair.is_damaged &&
+    out_status->is_filled = !found->replica.is_muted && !node_group_is_damaged(found) &&
                             is_filled(found, &out_status->raft);
     out_status->raft.applied = TL_MIN(out_status->raft.applied, found->state.group.index);
     name_all_stores(node, &out_status->raft);

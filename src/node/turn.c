@@ -97,7 +97,8 @@ static void run_pass(struct node *node, uint64_t apply_limit_ns)
         struct node_group *group = node->groups[i];
         if (node_group_input(group) == NULL) return;
         node_group_begin_reads(group);
-        if (group->repair.is_damaged || group->repair.is_unchecked || node_defrag_is_slow(group))
+        if (node_group_is_damaged(group) || node_group_is_unchecked(group) ||
+            node_defrag_is_slow(group))
             node_group_hand_over(group);
         node_group_yield(group);
         if (node->membership.was_drained) node_group_drain(group);
@@ -183,7 +184,7 @@ bool node_is_stopped(const struct node *node)
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         /* A damaged table is not flushed, and a rebuild may be slow. The log keeps the entries. */
-        if (group->repair.is_damaged || group->rebuild.is_needed) continue;
+        if (node_group_is_damaged(group) || group->rebuild.is_needed) continue;
         if (group->flush.durable_index < group->flush.stop_index) return false;
     }
     return true;

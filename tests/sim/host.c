@@ -390,10 +390,10 @@ void host_get_status(const struct sim_node *node, raft_group group,
         .state = found->state.group,
         .flushed = found->flush.durable_index,
         .frozen_count = views_frozen_count(found->storage.views),
-        .is_damaged = found->repair.is_damaged,
+        .is_damaged = node_group_is_damaged(found),
     };
-    if (found->state.group.index < found->apply.replay_target) {
-        out_status->replay_left = found->apply.replay_target - found->state.group.index;
+    if (found->state.group.index < found->core.replay_target) {
+        out_status->replay_left = found->core.replay_target - found->state.group.index;
     }
     raft_get_status(found->raft, &out_status->raft);
 }
@@ -402,7 +402,7 @@ uint64_t host_history_first(const struct sim_node *node, raft_group group)
 {
     if (!host_has(node, group)) return UINT64_MAX;
     const struct node_group *found = node_find_group(node->node, group);
-    return found->repair.is_damaged ? UINT64_MAX : history_first(found->state.history);
+    return node_group_is_damaged(found) ? UINT64_MAX : history_first(found->state.history);
 }
 
 const struct raft_conf *host_newest_conf(const struct sim_node *node, raft_group group)

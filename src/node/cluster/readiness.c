@@ -83,7 +83,7 @@ static void survey_group(const struct node_group *group, const struct placement_
     const struct node *node = group->node;
     uint64_t bit = bit_of(group->id);
     bool has_leader = node_group_reaches_leader(group);
-    if (group->repair.is_damaged) {
+    if (node_group_is_damaged(group)) {
         readiness->damaged |= bit;
         has_leader = has_leader && group->leader.id != node->self;
     }

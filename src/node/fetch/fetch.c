@@ -303,8 +303,8 @@ static uint32_t bit_of(struct node *node, const struct node_fetch *fetch, raft_i
 static bool is_damaged_here(const struct node_group *group, const struct node_fetch *fetch)
 {
     bool has_failed = (fetch->damaged_at & bit_of(group->node, fetch, group->node->self)) != 0;
-    if (fetch->query.is_at) return group->repair.is_damaged; /* it has no history */
-    return group->repair.is_damaged && (has_failed || !group->repair.is_readable);
+    if (fetch->query.is_at) return node_group_is_damaged(group); /* it has no history */
+    return node_group_is_damaged(group) && (has_failed || !node_group_is_confined(group));
 }
 
 /* Returns true if this replica is likely to serve a read soon. A replica that is unreadable, still
@@ -424,7 +424,7 @@ static void ask(struct node *node, struct node_fetch *fetch)
     leave_state(node, fetch);
     const struct node_group *group = node_find_group(node, fetch->query.group);
     fetch->is_substitute =
-        group != NULL && (group->repair.is_damaged || node_group_is_rewound(group));
+        group != NULL && (node_group_is_damaged(group) || node_group_is_rewound(group));
     fetch->asked = store;
     fetch->query.request_id = allocate_slot(node, fetch);
     fetch->query.timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX);

@@ -178,7 +178,7 @@ static void end_watches_of(struct node *node, uint64_t groups, enum tl_err err)
 struct history *node_history(const struct node *node, raft_group id)
 {
     const struct node_group *group = node_find_group(node, id);
-    return group != NULL && !group->repair.is_damaged ? group->state.history : NULL;
+    return group != NULL && !node_group_is_damaged(group) ? group->state.history : NULL;
 }
 
 struct history *node_deletions(const struct node *node, raft_group id)

@@ -218,10 +218,10 @@ static void collect_output(struct node_group *group, struct node_batch **batch)
         node_fail(node, &fault);
     }
 
-    bool is_unfit = group->repair.is_damaged && !group->repair.is_last_resort;
+    bool is_unfit = node_group_is_damaged(group) && !node_group_is_last_resort(group);
     if (node->digests.is_diverged || is_unfit || group->replica.is_muted) {
         mute(group);
-    } else if (group->repair.is_unchecked) {
+    } else if (node_group_is_unchecked(group)) {
         defer_campaign(group);
     }
 }

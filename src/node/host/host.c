@@ -7,10 +7,6 @@
 
 /* How long a measurement of the free disk space is reused, unless the node writes much. */
 #define NODE_SPACE_AGE_NS 1000000000ull
-/* The pauses of a table that becomes suspect repeatedly, and the time that ends such a series. */
-#define SUSPICION_PAUSE_NS 4000000000ull
-#define SUSPICION_PAUSE_NS_MAX 300000000000ull
-#define SUSPICION_SERIES_NS (3 * SUSPICION_PAUSE_NS_MAX)
 
 void node_group_check(const struct node_group *group)
 {
@@ -157,131 +153,14 @@ void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *
     node_fail(node, fault);
 }
 
-void node_group_write_marker(const struct node_group *group, enum table_marker mark)
-{
-    struct tl_fault fault;
-    if (table_mark_damaged(group->storage.table_dir, mark, &fault) == TL_OK) return;
-    /* The failure is harmless: after a restart the node detects the table's damage again. */
-    node_log(group->node, LOG_LEVEL_WARN, "table_not_marked", "group=%u reason=\"%s\"", group->id,
-             fault.reason);
-}
-
-enum table_marker node_marker_of(enum tl_err err, const struct tl_fault *fault)
-{
-    /* Treat data in an unknown format as damage too. It cannot come from a newer program version,
-     * because the data directory's recorded format version was checked at startup. */
-    if (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT) return TABLE_MARKER_NONE;
-    if (fault->is_unproven) return TABLE_MARKER_ERROR;
-    return fault->is_confined ? TABLE_MARKER_CONFINED : TABLE_MARKER_UNUSABLE;
-}
-
-void node_group_count_suspicion(struct node_group *group)
-{
-    struct group_suspicions *suspicions = &group->suspicions;
-    uint64_t now_ns = group->node->now_ns;
-    if (now_ns > suspicions->paused_until_ns + SUSPICION_SERIES_NS) suspicions->count = 0;
-
-    uint32_t count = suspicions->count++;
-    uint64_t pause_ns = count == 0 ? 0 : SUSPICION_PAUSE_NS << TL_MIN(count - 1, 16u);
-    suspicions->paused_until_ns = now_ns + TL_MIN(pause_ns, SUSPICION_PAUSE_NS_MAX);
-}
-
-void node_group_mark(struct node_group *group, enum table_marker cause, const char *reason)
-{
-    static const char *const names[] = {
-        [TABLE_MARKER_UNKNOWN] = "unknown", [TABLE_MARKER_ERROR] = "error",
-        [TABLE_MARKER_CRASH] = "crash",     [TABLE_MARKER_CONFINED] = "item",
-        [TABLE_MARKER_UNUSABLE] = "check",
-    };
-    TL_ASSERT(cause != TABLE_MARKER_NONE);
-    struct node *node = group->node;
-    if (group->id == 0) {
-        /* This marker keeps the next start from repairing only the log. */
-        if (!node->is_failed) node_group_write_marker(group, cause);
-        return;
-    }
-
-    enum table_marker mark = table_marker_add(group->repair.mark, cause);
-    if (mark == group->repair.mark) return;
-    if (table_marker_is_suspect(mark)) node_group_count_suspicion(group);
-    if (!group->repair.is_damaged) node->metrics.tables_damaged_count++;
-
-    group->repair.is_damaged = true;
-    group->repair.mark = mark;
-    group->repair.is_readable = mark == TABLE_MARKER_CONFINED;
-    group->log.is_held = true;
-    group->apply.replay_target = 0;
-    group->apply.is_stalled = false;
-    node_group_reduce_backlog(group, UINT64_MAX);
-    group->transfer.retry_ns = 0;
-    node->reports.sent_ns = 0;
-    node->requests.has_new = true;
-
-    node_group_write_marker(group, mark);
-    node_log(node, LOG_LEVEL_ERROR, "table_damaged", "group=%u dir=\"%s\" reason=\"%s\" cause=%s",
-             group->id, group->storage.table_dir, reason, names[mark]);
-}
-
-void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault)
-{
-    enum table_marker cause = node_marker_of(err, fault);
-    if (cause != TABLE_MARKER_NONE) node_group_mark(group, cause, fault->reason);
-    if (cause == TABLE_MARKER_NONE || group->id == 0) node_store_fail(group->node, err, fault);
-}
-
-uint64_t node_find_unchecked(const struct node *node)
-{
-    uint64_t unchecked = 0;
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        const struct node_group *group = node->groups[i];
-        if (group->repair.is_unchecked && !group->replica.is_muted)
-            unchecked |= UINT64_C(1) << group->id;
-    }
-    return unchecked;
-}
-
-bool node_group_has_checked_peer(const struct node_group *group)
-{
-    const struct node *node = group->node;
-    for (uint32_t i = 0; i < node->peers_count; i++) {
-        const struct node_peer *peer = &node->peers[i];
-        if (!peer->is_up[PEER_CLASS_RAFT] ||
-            ((peer->damaged | peer->unchecked) >> group->id & 1) != 0)
-            continue;
-        if (node->now_ns < node_peer_current_ns(peer) + node->options.election_timeout_ns &&
-            raft_conf_is_voter(raft_newest_conf(group->raft), node_group_replica(group, peer->id)))
-            return true;
-    }
-    return false;
-}
-
 bool node_group_is_overloaded(const struct node_group *group)
 {
-    return group->apply.is_stalled || group->throttle.rate == THROTTLE_RATE_MIN;
-}
-
-bool node_group_defers_reads(const struct node_group *group)
-{
-    return group->repair.is_unchecked && raft_role_of(group->raft) != RAFT_LEADER &&
-           node_group_has_checked_peer(group);
-}
-
-void node_report_read_error(struct node *node, raft_group group, enum tl_err err,
-                            const struct tl_fault *fault)
-{
-    node_enter(node);
-    node_group_fail(node_find_group(node, group), err, fault);
+    return node_group_is_stalled(group) || group->throttle.rate == THROTTLE_RATE_MIN;
 }
 
 raft_index node_group_table_index_min(const struct node_group *group)
 {
     return TL_MAX(group->log.base_index, group->log.damaged_index);
-}
-
-bool node_group_is_readable(const struct node_group *group)
-{
-    const struct group_repair *repair = &group->repair;
-    return !repair->is_damaged || (repair->is_last_resort && repair->is_readable);
 }
 
 bool node_group_is_rewound(const struct node_group *group)
@@ -448,7 +327,7 @@ bool node_group_has_applied(const struct node_group *group, raft_index commit, r
 uint64_t node_group_age_ms(const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
-    if (group->repair.is_damaged) return UINT64_MAX;
+    if (node_group_is_damaged(group)) return UINT64_MAX;
     if (raft_role_of(group->raft) == RAFT_LEADER) {
         struct raft_status status;
         raft_get_status(group->raft, &status);
@@ -464,7 +343,7 @@ bool node_is_replaying(const struct node *node)
 {
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        if (group->state.group.index < group->apply.replay_target) return true;
+        if (group->state.group.index < group->core.replay_target) return true;
     }
     return false;
 }
@@ -607,7 +486,7 @@ void node_group_count_entry(struct node_group *group, const struct buf *entry)
 {
     struct node_store *store = &group->node->store;
     group->log.entry_bytes_max = TL_MAX(group->log.entry_bytes_max, entry->count);
-    if (!group->repair.is_damaged) { /* otherwise maintenance/repair.c keeps the space */
+    if (!node_group_is_damaged(group)) { /* otherwise maintenance/repair.c keeps the space */
         group->apply.backlog_bytes += entry->count;
         store->backlog_bytes += entry->count;
     }
@@ -629,7 +508,7 @@ static uint64_t unflushed_bytes(const struct node *node)
     uint64_t bytes = node_space_for_entries(node->store.backlog_bytes);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        if (!group->repair.is_damaged) bytes += views_unflushed_bytes(group->storage.views);
+        if (!node_group_is_damaged(group)) bytes += views_unflushed_bytes(group->storage.views);
     }
     return bytes;
 }
@@ -662,7 +541,7 @@ static uint64_t find_waiting(const struct node *node)
     uint64_t groups = 0;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        if (group->rebuild.missing_bytes > 0 && !group->repair.is_damaged)
+        if (group->rebuild.missing_bytes > 0 && !node_group_is_damaged(group))
             groups |= UINT64_C(1) << group->id;
     }
     return groups;

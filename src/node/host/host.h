@@ -3,7 +3,7 @@
 #ifndef TL_NODE_HOST_H
 #define TL_NODE_HOST_H
 
-#include "state.h"
+#include "condition.h"
 
 /* ---- archives.c ---- */
 /* Notes which archives have advanced, after the schedules were loaded. */
@@ -65,34 +65,11 @@ void node_mark_damaged(struct node *node);
 /* Stops the node after a storage error in the Raft log or in the metadata group's LMDB table. After
  * TL_ERR_CORRUPT, also records in the data directory that it is damaged. */
 void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *fault);
-/* Handles a storage error in the group's LMDB table. If the table is damaged and the group is not
- * the metadata group, records the damage on disk, and the replica waits for a snapshot from a peer.
- * Any other error stops the node. */
-void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault);
-/* Returns the cause with which an error marks a table, or TABLE_MARKER_NONE if it marks none. */
-enum table_marker node_marker_of(enum tl_err err, const struct tl_fault *fault);
-/* Adds a cause to the marker of the group's table. A data group's replica then stops serving; for
- * group 0 the caller has to stop the node. */
-void node_group_mark(struct node_group *group, enum table_marker cause, const char *reason);
-/* Adds a cause only to the marker file in the directory of the group's table. */
-void node_group_write_marker(const struct node_group *group, enum table_marker mark);
-/* Counts a failure of a suspect table, and begins a pause that doubles with each such failure. */
-void node_group_count_suspicion(struct node_group *group);
 /* Returns the lowest index that a replacement of the group's table may have. The log cannot supply
  * the entries up to this index, because they are deleted or damaged. */
 raft_index node_group_table_index_min(const struct node_group *group);
-/* Returns the set of groups whose table has yet to be verified (maintenance/scrub.c). */
-uint64_t node_find_unchecked(const struct node *node);
-/* Returns whether another voter responds, and reports a table that is verified and not damaged. */
-bool node_group_has_checked_peer(const struct node_group *group);
-/* Returns whether this replica passes its clients' reads to a peer, because only the peer's table
- * is verified. */
-bool node_group_defers_reads(const struct node_group *group);
 /* Returns whether the replica's memtables have at most their reserve left until a flush ends. */
 bool node_group_is_overloaded(const struct node_group *group);
-/* Returns whether fetches and applied entries may read the table: it is healthy, or it is the last
- * resort and its damage is confined to single items (maintenance/repair.c). */
-bool node_group_is_readable(const struct node_group *group);
 /* Returns whether the replica is applying log entries for a second time, because its LMDB table was
  * replaced by a copy with a lower applied index. */
 bool node_group_is_rewound(const struct node_group *group);

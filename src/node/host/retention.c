@@ -17,7 +17,7 @@
 static void fill_op(const struct node_group *group, struct log_op *op)
 {
     struct node *node = group->node;
-    op->deletable = group->log.is_held ? 0 : group->flush.durable_index;
+    op->deletable = node_group_holds_log(group) ? 0 : group->flush.durable_index;
     op->keep_from = group->log.keep_from;
     op->retain_bytes_max = node_log_retain_bytes_max(node);
     op->spares_short_log = node->snapshots.pins_entries || node->archives.may_have_backlog;

@@ -87,6 +87,7 @@ struct group_core {
     const struct raft_output *output;
     raft_index commit;
     raft_index applicable;
+    raft_index replay_target; /* the commit index known at startup; 0 after damage */
     uint64_t reads_ready_round;
     raft_index read_index;
     uint64_t deadline_ns;
@@ -110,6 +111,23 @@ struct group_leader {
     raft_term target_term;
 };
 
+/* The condition of the replica's table. Only condition.h and condition.c use the fields. */
+struct group_condition {
+    enum table_marker mark;
+    bool is_unchecked;
+    bool is_confined;
+    bool is_last_resort;
+    bool has_stand_in;
+    bool is_stalled;
+};
+
+/* The failures of a replica's tables that were no evidence of damage. They are counted across
+ * repairs, because their cause may not be in the table. */
+struct group_suspicions {
+    uint32_t count;
+    uint64_t paused_until_ns; /* the time before which a suspect table stays out of service */
+};
+
 /* The replica's log (host/core.c). */
 struct group_log {
     raft_index base_index;
@@ -118,9 +136,6 @@ struct group_log {
     uint64_t entry_bytes_max; /* the size of the largest entry that this process has appended */
     /* the first log entry that must be kept for a peer that is sent a snapshot, or 0 */
     raft_index keep_from;
-    /* true if the log must not be compacted, because the group's LMDB table will be replaced (for
-     * repair or defragmentation) by a copy from which entries may have to be applied again */
-    bool is_held;
     raft_index damaged_index; /* the last damaged entry that is waiting for its deletion, or 0 */
     bool is_dropping;         /* true while a log commit deletes entries up to damaged_index */
     bool is_verifying;
@@ -276,6 +291,7 @@ struct node_group {
     struct group_apply apply;
     struct group_flush flush;
     struct group_throttle throttle;
+    struct group_condition condition;
     struct group_repair repair;
     struct group_rebuild rebuild;
     struct group_snapshot snapshot;

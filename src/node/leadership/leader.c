@@ -212,7 +212,7 @@ static bool has_other_voter(const struct node_group *group, const struct raft_st
 static uint64_t handover_interval_ns(const struct node_group *group)
 {
     const struct node *node = group->node;
-    bool is_suspect = node->digests.is_diverged || group->repair.is_damaged;
+    bool is_suspect = node->digests.is_diverged || node_group_is_damaged(group);
     uint64_t timeouts_count = is_suspect || !node->leadership.is_leaving ? 4 : 1;
     return timeouts_count * node->options.election_timeout_ns + node->options.heartbeat_interval_ns;
 }
@@ -221,8 +221,8 @@ void node_group_hand_over(struct node_group *group)
 {
     struct node *node = group->node;
     bool must_leave =
-        node->leadership.is_leaving || node->digests.is_diverged || group->repair.is_damaged;
-    TL_ASSERT(must_leave || group->repair.is_unchecked || node_defrag_is_slow(group));
+        node->leadership.is_leaving || node->digests.is_diverged || node_group_is_damaged(group);
+    TL_ASSERT(must_leave || node_group_is_unchecked(group) || node_defrag_is_slow(group));
     if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.retry_ns) return;
 
     struct raft_status status;

@@ -39,7 +39,7 @@ static enum tl_err begin(struct node *node, raft_group id)
     if (err != TL_OK) return err;
     struct node_group *group = node_find_group(node, id);
     if (id == 0 || group == NULL || group->replica.is_muted) return TL_ERR_NOT_FOUND;
-    if (group->repair.is_damaged) return TL_ERR_DAMAGED;
+    if (node_group_is_damaged(group)) return TL_ERR_DAMAGED;
     if (group->state.group.index == 0) return TL_ERR_STARTING;
 
     struct node_defrag_status *status = &node->snapshots.defrag;
@@ -49,9 +49,6 @@ static enum tl_err begin(struct node *node, raft_group id)
     struct node_receiving *receiving = node_receive_take(group, node->self);
     if (receiving == NULL) return TL_ERR_BUSY;
 
-    /* The entries that are applied during the copy are applied again after the switch, so the log
-     * must keep them. */
-    group->log.is_held = true;
     receiving->state = RECEIVING_COPYING;
     receiving->info = (struct snapshot_info){.group = id, .state = group->state.group};
     node_group_want_flush(group, group->state.group.index);
@@ -107,7 +104,7 @@ static bool is_ready(const struct node_group *group)
 {
     const struct node *node = group->node;
     return group->storage.defrag_ns != 0 && node->now_ns >= group->storage.defrag_ns &&
-           node_group_serves(group) && !group->repair.is_unchecked &&
+           node_group_serves(group) && !node_group_is_unchecked(group) &&
            !node_backup_is_using(group) && !node_send_is_using(group) &&
            !node_scrub_is_using(group) && has_all_voters(group) &&
            node_snapshot_has_spool_space(group);

@@ -38,6 +38,8 @@ void node_rebuild_switched(struct node *node);
 void node_repairs_step(struct node *node);
 uint64_t node_repairs_deadline(const struct node *node);
 TL_MUST_CHECK enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload);
+/* Forgets the progress of a repair after the table was replaced, unless that is still damaged. */
+void node_repair_reset(struct node_group *group);
 
 /* ---- recheck.c ---- */
 /* Begins the check of a damaged replica's table, if the table is only suspect and no peer has

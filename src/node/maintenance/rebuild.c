@@ -36,7 +36,7 @@
 
 static bool is_needed(const struct node_group *group)
 {
-    return group->rebuild.is_needed && !group->repair.is_damaged && !group->replica.is_muted &&
+    return group->rebuild.is_needed && !node_group_is_damaged(group) && !group->replica.is_muted &&
            !group->node->is_stopping;
 }
 
@@ -80,7 +80,7 @@ static struct retired_tables count_retired(const struct node *node)
 static bool is_allowed(const struct node_group *group)
 {
     struct node *node = group->node;
-    if (group->repair.is_damaged || group->replica.is_muted || node->flush.is_abandoned ||
+    if (node_group_is_damaged(group) || group->replica.is_muted || node->flush.is_abandoned ||
         node->now_ns < group->rebuild.check_ns || node_receive_find(node, group->id) != NULL)
         return false;
     if (!node_backup_is_using(group) && !node_send_is_using(group)) return true;
@@ -243,7 +243,7 @@ void node_rebuild_switched(struct node *node)
     memcpy(storage->table_dir, job->dir, sizeof storage->table_dir);
     group->rebuild = (struct group_rebuild){.is_needed = false};
     /* Damage that was found during the switch may have been copied. */
-    if (group->repair.is_damaged) node_group_write_marker(group, group->repair.mark);
+    node_group_copy_marker(group);
 
     /* Applying entries needs a reader of the new table. */
     kv_table_destroy(TL_TAKE(&storage->kv));

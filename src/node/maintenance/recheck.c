@@ -29,8 +29,8 @@
 static bool is_eligible(const struct node_group *group)
 {
     const struct node *node = group->node;
-    return table_marker_is_suspect(group->repair.mark) && !node->digests.is_diverged &&
-           !group->replica.is_muted && !node->is_stopping;
+    return node_group_is_suspect(group) && !node->digests.is_diverged && !group->replica.is_muted &&
+           !node->is_stopping;
 }
 
 static bool is_due(const struct node_group *group)
@@ -47,8 +47,8 @@ static void begin_close(struct node_group *group)
 {
     const struct table *table = group->storage.table;
     const struct table_options options = {.dir = group->storage.table_dir, .group = group->id};
-    if (!node_install_table(group, table_open_stand_in(&options, table_state(table)), true)) return;
-    group->repair.closing = table;
+    /* After a failure the node has stopped. */
+    (void)node_install_table(group, table_open_stand_in(&options, table_state(table)), true);
 }
 
 static void begin_open(struct node_group *group)
@@ -69,9 +69,9 @@ void node_recheck_step(struct node_group *group)
 {
     const struct node *node = group->node;
     if (!is_eligible(group) || !is_due(group)) return;
-    if (!group->repair.has_stand_in) {
+    if (!node_group_has_stand_in(group)) {
         if (node->flush.group != group && node->snapshots.rebuilding != group) begin_close(group);
-    } else if (group->repair.closing == NULL && node->recheck.group == NULL) {
+    } else if (group->snapshot.closing == NULL && node->recheck.group == NULL) {
         begin_open(group);
     }
 }
@@ -132,7 +132,8 @@ static enum tl_err resume(struct node_group *group, struct tl_fault *out_fault)
     group->leader.caught_up_ns = 0;
     node_member_wake(node);
     node_group_writes_installed(group);
-    node_install_end_damage(group);
+    node_group_end_damage(group);
+    node_repair_reset(group);
 
     err = node_group_load_conf(group, out_fault);
     if (err != TL_OK) node_group_fail(group, err, out_fault);

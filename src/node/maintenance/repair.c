@@ -135,8 +135,8 @@ static bool may_begin_repair(const struct node_group *group)
 {
     struct node *node = group->node;
     /* If every table meets the same error, the replicas would otherwise keep copying each other. */
-    bool is_paused = table_marker_is_suspect(group->repair.mark) &&
-                     node->now_ns < group->suspicions.paused_until_ns;
+    bool is_paused =
+        node_group_is_suspect(group) && node->now_ns < group->suspicions.paused_until_ns;
     return !is_paused && !node->is_stopping && !group->replica.is_muted &&
            node_receive_find(node, group->id) == NULL && node->recheck.group != group;
 }
@@ -145,8 +145,8 @@ void node_repairs_step(struct node *node)
 {
     for (uint32_t i = 0; i < node->groups_count && !node->is_failed; i++) {
         struct node_group *group = node->groups[i];
-        if (!group->repair.is_damaged) continue;
-        group->repair.is_last_resort = member_set_is_empty(find_healthy_voters(group));
+        if (!node_group_is_damaged(group)) continue;
+        node_group_set_last_resort(group, member_set_is_empty(find_healthy_voters(group)));
         if (!node_group_is_readable(group)) node_group_refuse_reads(group, TL_ERR_DAMAGED);
         node_group_lose_writes(group);
         check_space(group);
@@ -162,10 +162,17 @@ uint64_t node_repairs_deadline(const struct node *node)
 {
     uint64_t deadline_ns = NODE_NEVER;
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        const struct group_repair *repair = &node->groups[i]->repair;
-        if (repair->is_damaged) deadline_ns = TL_MIN(deadline_ns, repair->ask_ns);
+        const struct node_group *group = node->groups[i];
+        if (node_group_is_damaged(group)) deadline_ns = TL_MIN(deadline_ns, group->repair.ask_ns);
     }
     return deadline_ns;
+}
+
+void node_repair_reset(struct node_group *group)
+{
+    if (node_group_is_damaged(group)) return;
+    group->repair = (struct group_repair){.source = RAFT_ID_NONE};
+    raft_set_log_full(group->raft, false);
 }
 
 /* ---- frames ---- */

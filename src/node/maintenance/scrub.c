@@ -156,7 +156,7 @@ static void end_table(struct node_group *group)
     struct node_scrub *scrub = &group->node->scrub;
     scrub->aborts_count = 0;
     if (scrub->was_unchecked) {
-        group->repair.is_unchecked = false;
+        node_group_set_unchecked(group, false);
         node_reports_wake(group->node);
     }
     if (node_find_unchecked(group->node) == 0) scrub->is_growing = false;
@@ -181,9 +181,9 @@ static void begin_table(struct node_group *group, bool reads_disk)
 {
     struct node *node = group->node;
     node->scrub.group = group->id;
-    node->scrub.was_unchecked = group->repair.is_unchecked;
+    node->scrub.was_unchecked = node_group_is_unchecked(group);
     node->scrub.job.reads_disk = reads_disk;
-    if (group->repair.is_damaged || group->replica.is_muted) {
+    if (node_group_is_damaged(group) || group->replica.is_muted) {
         end_table(group);
     } else if (!prepare_table(group)) {
         retry_later(node, "the table has too many readers");
@@ -268,7 +268,7 @@ static void step_table(struct node *node)
     /* If the table was replaced during its check for damage, the new table needs no check, because
      * it was verified when it was built. */
     bool is_replaced = group->storage.table_number != scrub->table_number;
-    if (group->replica.is_muted || group->repair.is_damaged || is_replaced) {
+    if (group->replica.is_muted || node_group_is_damaged(group) || is_replaced) {
         node_snapshot_job_clear(&scrub->job);
         end_table(group);
     } else if (scrub->job.whole.verdict != NULL) {
@@ -356,8 +356,8 @@ static enum tl_err check_now(struct node_group *group, bool reads_disk, struct t
 static enum tl_err check_at_open(struct node_group *group, struct tl_fault *out_fault)
 {
     enum tl_err err = check_now(group, false, out_fault);
-    group->repair.is_unchecked = node_snapshot_is_shortage(err);
-    return group->repair.is_unchecked || group->repair.is_damaged ? TL_OK : err;
+    node_group_set_unchecked(group, node_snapshot_is_shortage(err));
+    return node_group_is_unchecked(group) || node_group_is_damaged(group) ? TL_OK : err;
 }
 
 /* Returns the table of group 0 to service if it is suspect and passes the check from the disk. The
@@ -381,8 +381,8 @@ enum tl_err node_scrub_open(struct node *node, struct tl_fault *out_fault)
     uint64_t left_bytes = node_limit(node, SCRUB_AT_OPEN_BYTES);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
-        if (group->repair.is_damaged) continue;
-        group->repair.is_unchecked = true;
+        if (node_group_is_damaged(group)) continue;
+        node_group_set_unchecked(group, true);
         uint64_t bytes = group->id == 0 ? 0 : table_data_bytes(group->storage.table);
         if (bytes > left_bytes) continue;
         left_bytes -= bytes;

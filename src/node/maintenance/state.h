@@ -13,7 +13,7 @@ struct node_scrub {
     bool is_log_file_pending; /* true until this pass has checked the log's file */
     enum scrub_stage stage;
     raft_group group;   /* the group that is being checked, or was checked last */
-    bool was_unchecked; /* the group's repair.is_unchecked when the check of its table began */
+    bool was_unchecked; /* true if the group was unchecked when the check of its table began */
     /* the job that checks the current group's table; keeps its read transaction between slices */
     struct node_snapshot_job job;
     /* the group's storage.table_number when the check for damage began; used to detect that the
@@ -41,15 +41,9 @@ struct group_rebuild {
     uint64_t missing_bytes; /* the additional free space for which the rebuild waits */
 };
 
-/* The state of a damaged table (host/host.c, repair.c). */
+/* The progress of replacing a damaged table (repair.c). */
 struct group_repair {
-    bool is_damaged;
-    bool is_unchecked; /* true while the table waits for its verification (scrub.c) */
-    enum table_marker mark;
-    /* true if only single items are damaged, and applying an entry has not needed any of them */
-    bool is_readable;
-    bool is_last_resort; /* true if is_damaged and no healthy voter is connected */
-    raft_id source;      /* the member that is asked for a snapshot to replace the damaged table */
+    raft_id source; /* the member that is asked for a snapshot to replace the damaged table */
     /* when the member asked for a snapshot was chosen, or last confirmed a request */
     uint64_t confirmed_ns;
     uint64_t chosen_ns;      /* when that member was chosen */
@@ -57,17 +51,7 @@ struct group_repair {
     uint64_t ask_ns;         /* when to next request a snapshot to replace the damaged table */
     /* the free space that the repair lacks, in bytes */
     uint64_t missing_bytes;
-    bool is_log_full;  /* true if the replica accepts no entries until it is repaired */
-    bool has_stand_in; /* true if storage.table is a stand-in without data */
-    /* the table that the stand-in has replaced, until its last reader has ended; or NULL */
-    const struct table *closing;
-};
-
-/* The failures of a replica's tables that were no evidence of damage. They are counted across
- * repairs, because their cause may not be in the table. */
-struct group_suspicions {
-    uint32_t count;
-    uint64_t paused_until_ns; /* the time before which a suspect table stays out of service */
+    bool is_log_full; /* true if the replica accepts no entries until it is repaired */
 };
 
 /* The check of a suspect table (recheck.c). */

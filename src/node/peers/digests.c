@@ -106,7 +106,7 @@ static void diverge(struct node_group *group, raft_index index)
     struct node *node = group->node;
     if (group->digests.diverged_at != 0) return;
     group->digests.diverged_at = index;
-    group->repair.is_unchecked = !group->repair.is_damaged;
+    node_group_set_unchecked(group, !node_group_is_damaged(group));
     node->digests.is_diverged = true;
     node_log(node, LOG_LEVEL_ERROR, "diverged",
              "group=%u index=%llu reason=\"the state differs from that of most replicas; this node "
@@ -218,7 +218,7 @@ static void compare(struct node_group *group, struct node_digest_ring *ring, raf
     const struct digest_point *own = find_point(&group->digests.rings[0], group, index);
     const struct digest_point *theirs = find_point(ring, group, index);
     if (own == NULL || theirs == NULL || group->node->is_failed) return;
-    if (group->repair.is_damaged) return; /* the repair replaces this replica's state anyway */
+    if (node_group_is_damaged(group)) return; /* the repair replaces this replica's state anyway */
     if (!hash_equal(own->digest, theirs->digest)) {
         record_difference(group, ring, own, theirs);
     } else if (index > ring->differs_at) {
@@ -288,7 +288,7 @@ static void make_report(struct node_group *group, raft_id peer, struct digest_re
     report->group = group->id;
     report->points_count = 0;
     digests_check(group);
-    if (group->repair.is_damaged) return;
+    if (node_group_is_damaged(group)) return;
     raft_index interval = group->node->options.digest_interval;
     raft_index kept = interval * DIGEST_POINTS_MAX;
     raft_index sent = ring_of(group, peer)->sent;
@@ -306,7 +306,7 @@ static bool has_unsent_digests(struct node *node, raft_id peer)
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
         if (!placement_gives(node->placement, peer, group->id)) continue;
-        if (group->repair.is_damaged) continue;
+        if (node_group_is_damaged(group)) continue;
         if (ring_of(group, peer)->sent < group->digests.index) return true;
     }
     return false;

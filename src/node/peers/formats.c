@@ -38,7 +38,7 @@ void node_group_copy_mark(struct node_group *group)
     struct node *node = group->node;
     uint32_t formats = node_formats(node);
     if (group->state.group.formats >= formats || raft_role_of(group->raft) != RAFT_LEADER) return;
-    if (group->repair.is_damaged) return;
+    if (node_group_is_damaged(group)) return;
 
     raft_term term = raft_current_term(group->raft);
     /* Wait until an entry of this term is applied, because until then the log may hold an earlier

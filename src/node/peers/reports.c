@@ -51,7 +51,7 @@ static bool is_up_at(const struct node *node, const struct node_peer *peer, uint
 
 bool node_group_is_damaged_at(const struct node_group *group, raft_id store)
 {
-    if (store == group->node->self) return group->repair.is_damaged;
+    if (store == group->node->self) return node_group_is_damaged(group);
     const struct node_peer *peer = node_find_peer(group->node, store);
     return peer != NULL && (peer->damaged >> group->id & 1) != 0;
 }
@@ -75,7 +75,7 @@ static uint64_t find_damaged(const struct node *node)
 {
     uint64_t damaged = 0;
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        if (node->groups[i]->repair.is_damaged) damaged |= UINT64_C(1) << node->groups[i]->id;
+        if (node_group_is_damaged(node->groups[i])) damaged |= UINT64_C(1) << node->groups[i]->id;
     }
     return damaged;
 }
@@ -233,7 +233,7 @@ bool node_group_serves(const struct node_group *group)
 {
     const struct node *node = group->node;
     if (group->raft == NULL || group->replica.is_muted) return false;
-    if (group->repair.is_damaged) return false;
+    if (node_group_is_damaged(group)) return false;
     if (raft_applied_index(group->raft) > group->state.group.index + REWOUND_WAIT_ENTRIES_MAX)
         return false;
     if (group->id == 0 || !node_is_sharded(node)) return true;

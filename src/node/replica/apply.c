@@ -207,7 +207,7 @@ static void apply_failed(struct node_group *group, raft_index index, enum tl_err
         node_fail(group->node, fault);
     } else {
         node_group_fail(group, err, fault);
-        group->repair.is_readable = false; /* the replica can never apply this entry */
+        node_group_end_confinement(group); /* the replica can never apply this entry */
     }
 }
 
@@ -297,14 +297,13 @@ static void apply_batch(struct node_group *group, uint64_t limit_ns)
         if (group->state.group.index == group->core.applicable || !node_group_is_readable(group))
             return;
         node_group_maybe_freeze(group);
-        group->apply.is_stalled = views_frozen_count(group->storage.views) >= NODE_FROZEN_MAX &&
-                                  node_group_is_memtable_full(group);
+        bool is_stalled = views_frozen_count(group->storage.views) >= NODE_FROZEN_MAX &&
+                          node_group_is_memtable_full(group);
+        node_group_set_stalled(group, is_stalled);
         /* A damaged table is never flushed, so the stall would not end. */
-        if (group->apply.is_stalled && group->repair.is_damaged &&
-            group->node->flush.group != group)
-            group->repair.is_readable = false;
-        if (group->apply.is_stalled || node_group_is_at_flush_point(group) || !apply_next(group))
-            return;
+        if (is_stalled && node_group_is_damaged(group) && group->node->flush.group != group)
+            node_group_end_confinement(group);
+        if (is_stalled || node_group_is_at_flush_point(group) || !apply_next(group)) return;
         group->apply.turn_bytes += group->state.cost_bytes;
         if (node_monotonic_ns(group->node) >= limit_ns)
             group->apply.turn_bytes = NODE_APPLY_TURN_BYTES;

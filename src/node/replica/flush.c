@@ -92,7 +92,7 @@ static struct memtable_facts facts_of(const struct node_group *group)
         .permille = flush->memtable_permille,
         .frozen_count = views_frozen_count(group->storage.views),
         .has_reached_small = flush->costs.has_reached_small,
-        .is_damaged = group->repair.is_damaged,
+        .is_damaged = node_group_is_damaged(group),
         .is_at_checkpoint = node_group_is_at_flush_point(group),
         .is_wanted = flush->wanted_index <= group->state.group.index &&
                      flush->wanted_index > memtable_first(active),
@@ -122,7 +122,7 @@ static struct memtable_limits limits_of(const struct node *node)
 /* Returns the limits after renewing an old measurement, if the free space matters to the group. */
 static struct memtable_limits measure_limits(const struct node_group *group)
 {
-    if (!group->repair.is_damaged) node_space_now(group->node);
+    if (!node_group_is_damaged(group)) node_space_now(group->node);
     return limits_of(group->node);
 }
 
@@ -241,7 +241,7 @@ bool node_group_is_at_flush_point(const struct node_group *group)
 {
     for (uint32_t i = 0; i < NODE_BACKUPS_MAX; i++) {
         if (group->flush.points[i].index == group->state.group.index)
-            return has_memtable(group) && !group->repair.is_damaged;
+            return has_memtable(group) && !node_group_is_damaged(group);
     }
     return false;
 }

@@ -282,7 +282,7 @@ static enum tl_err open_table(struct node_group *group, const struct log_group_i
         .chain_hash = info->base.hash,
     };
     group->storage.table = table_open_stand_in(&options, &state);
-    group->repair.has_stand_in = true;
+    node_group_set_stand_in(group, true);
     return TL_OK;
 }
 
@@ -297,7 +297,7 @@ void node_group_load_history(struct node_group *group, enum env_key_kind kind)
         if (table_state(group->storage.table)->compacted_revision != 0)
             node_demand_history(group->node, NODE_HISTORY_COMPACT);
     }
-    if (group->repair.has_stand_in || history_load(history, group->storage.table, kind)) return;
+    if (node_group_has_stand_in(group) || history_load(history, group->storage.table, kind)) return;
     node_log(group->node, LOG_LEVEL_WARN, "history_dropped",
              "group=%u reason=\"the events in the table cannot be read\"", group->id);
 }
@@ -348,7 +348,7 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
 enum tl_err node_group_load_conf(struct node_group *group, struct tl_fault *out_fault)
 {
     buf_release(TL_TAKE(&group->apply.conf));
-    if (group->repair.has_stand_in) {
+    if (node_group_has_stand_in(group)) {
         if (group->log.base_index == 0) return TL_OK;
         return log_store_base_conf(group->node->store.log, group->id, group->log.base_index,
                                    &group->apply.conf, out_fault);
@@ -428,7 +428,7 @@ enum tl_err node_group_open(struct node *node, raft_group id, const struct log_g
     group->log.start_last_index = info->last_index;
     group->leader.since_ns = node->now_ns;
     group->log.start_term = info->hard_state.term;
-    group->apply.replay_target = info->hard_state.commit;
+    group->core.replay_target = info->hard_state.commit;
     identify(group, info->joined, info->table_number);
 
     struct log_reader *reader = NULL;

@@ -12,7 +12,7 @@
  * replaced. */
 static inline bool node_group_is_table_usable(const struct node_group *group)
 {
-    return !group->repair.is_damaged && group->snapshot.installing == NULL;
+    return !node_group_is_damaged(group) && group->snapshot.installing == NULL;
 }
 
 /* Returns whether entries may be applied. A damaged replica applies them only to its memtables. */

@@ -39,11 +39,9 @@ struct group_apply {
     uint64_t turn_bytes;
     /* true if committed entries remain, but the limit for one turn of the event loop is reached */
     bool has_more;
-    bool is_stalled; /* true if applying entries waits because too many memtables await a flush */
     /* the size of the entries that were appended since the log or the table was last opened,
      * replaced or truncated, and are not applied yet */
     uint64_t backlog_bytes;
-    raft_index replay_target;      /* the commit index known at startup */
     struct node_job *replay;       /* the log read whose entries are being applied */
     struct node_job *replay_ahead; /* the next log read, in progress or completed */
     struct node_prefetch prefetch; /* the request for the items that the next entries will read */

@@ -96,7 +96,7 @@ void node_group_update_throttle(struct node_group *group)
     uint32_t frozen_count = views_frozen_count(group->storage.views);
     bool is_behind = frozen_count >= (throttle->rate == 0 ? NODE_FROZEN_MAX : 1);
     throttle->rate = 0;
-    if (!is_behind || group->repair.is_damaged) return;
+    if (!is_behind || node_group_is_damaged(group)) return;
 
     uint64_t cost = free_cost(group, frozen_count);
     if (cost == UINT64_MAX) return;

@@ -56,7 +56,7 @@ static uint64_t followers_rate(const struct node_group *group)
 bool node_group_limits_writes(struct node_group *group)
 {
     struct node *node = group->node;
-    if (group->id == 0 || (group->throttle.rate == 0 && !group->apply.is_stalled &&
+    if (group->id == 0 || (group->throttle.rate == 0 && !node_group_is_stalled(group) &&
                            node->now_ns >= node->reports.throttled_until_ns)) {
         return false;
     }
@@ -93,7 +93,7 @@ static bool exceeds_limit(const struct node_group *group, const struct node_writ
     const struct node *node = group->node;
     enum command_type type = command_type_of(entry_payload(write->entry));
     if (command_has_flag(type, CMD_PASSES_STALL)) return false;
-    if (group->apply.is_stalled) return true;
+    if (node_group_is_stalled(group)) return true;
 
     /* Keys would expire, or other requests wait, for these commands. Those that write no rows may
      * also use the reserve of the memtables. */

@@ -103,7 +103,7 @@ uint64_t node_lease_time_us(const struct node *node, raft_group id)
 
 static bool may_tick(const struct node_group *group)
 {
-    return node_group_may_stamp(group) && is_running(group) && !group->repair.is_damaged &&
+    return node_group_may_stamp(group) && is_running(group) && !node_group_is_damaged(group) &&
            group->state.group.hold_id == 0;
 }
 

@@ -17,7 +17,8 @@ bool node_group_absorb_log_damage(struct node_group *group, const struct tl_faul
 {
     struct node *node = group->node;
     /* Only a peer's snapshot can bring the entry into a damaged table. */
-    raft_index unneeded = group->repair.is_damaged ? group->core.commit : group->state.group.index;
+    raft_index unneeded =
+        node_group_is_damaged(group) ? group->core.commit : group->state.group.index;
     if (fault->group != group->id || fault->index == 0 || fault->index > unneeded) return false;
     if (fault->index <= node_group_table_index_min(group)) return true; /* known, or deleted */
     if (group->log.damaged_index == 0) node->metrics.logs_damaged_count++;
@@ -59,7 +60,8 @@ void node_group_drop_log_damage(struct node_group *group)
         node->requests.has_new = true;
     } else if (group->flush.durable_index < log->damaged_index) {
         group->flush.wanted_index = TL_MAX(group->flush.wanted_index, log->damaged_index);
-    } else if (!log->is_held && group->snapshot.installing == NULL && node->flush.group != group) {
+    } else if (!node_group_holds_log(group) && group->snapshot.installing == NULL &&
+               node->flush.group != group) {
         issue_drop(group);
     }
 }

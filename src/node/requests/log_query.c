@@ -470,6 +470,6 @@ bool node_group_is_checking_log(const struct node_group *group)
 {
     /* A check continues after a damaged entry is deleted, unless that waits for a repair. */
     bool is_paused =
-        group->log.damaged_index != 0 && !group->repair.is_damaged && !group->replica.is_muted;
+        group->log.damaged_index != 0 && !node_group_is_damaged(group) && !group->replica.is_muted;
     return is_paused || group->log.start_check.state != LOG_QUERY_IDLE;
 }

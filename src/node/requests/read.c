@@ -128,7 +128,7 @@ static void bind_to_replica(struct node_read *read, const struct node_group *gro
 
 static bool may_serve(const struct node_group *group, const struct node_read *read)
 {
-    return read->accepts_damage ? node_group_is_readable(group) : !group->repair.is_damaged;
+    return read->accepts_damage ? node_group_is_readable(group) : !node_group_is_damaged(group);
 }
 
 bool node_read_is_valid(const struct node *node, const struct node_read *read)
@@ -171,7 +171,7 @@ void node_reads_resume(struct node *node, const raft_index stopped[NODE_GROUPS_M
 {
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
-        group->reads.has_caught_up = stopped[group->id] != 0 && !group->repair.is_damaged &&
+        group->reads.has_caught_up = stopped[group->id] != 0 && !node_group_is_damaged(group) &&
                                      stopped[group->id] == group->state.group.index;
     }
 }
@@ -209,7 +209,7 @@ static bool is_covered(const struct node_group *group, const struct node_read *r
 static bool may_serve_locally(const struct node_group *group, const struct node_read *read)
 {
     return node_group_has_caught_up(group) ||
-           (read->accepts_rollback && group->state.group.index >= group->apply.replay_target);
+           (read->accepts_rollback && group->state.group.index >= group->core.replay_target);
 }
 
 enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_ready)

@@ -199,8 +199,8 @@ void node_recovery_step(struct node *node)
         struct node_group *group = node->groups[i];
         if (has_work(group)) schedule_check(node);
         if (!is_due) continue;
-        bool may_recover = raft_role_of(group->raft) == RAFT_LEADER && !group->repair.is_damaged &&
-                           node_admit_request(node) == TL_OK;
+        bool may_recover = raft_role_of(group->raft) == RAFT_LEADER &&
+                           !node_group_is_damaged(group) && node_admit_request(node) == TL_OK;
         check_attempts(group, may_recover);
         check_hold(group, may_recover);
     }

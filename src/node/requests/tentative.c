@@ -71,7 +71,7 @@ uint64_t node_group_alone_ns(const struct node_group *group)
     const struct node *node = group->node;
     if (!node->options.has_tentative_writes || group->raft == NULL) return NODE_NEVER;
     if (group->replica.is_muted || !is_own(group) || !node_group_votes(group)) return NODE_NEVER;
-    if (group->repair.is_damaged || node_group_lags_reads(group)) return NODE_NEVER;
+    if (node_group_is_damaged(group) || node_group_lags_reads(group)) return NODE_NEVER;
     if (!node_group_has_caught_up(group)) return NODE_NEVER;
     /* The replica is stale: this node once accepted a write without a quorum, the group has since
      * committed that write, and this replica has not applied it yet. */
@@ -174,7 +174,7 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
 
     struct row_header row = {.revision = 0};
     bool is_found = find_row(group, command.key, &row);
-    if (node->is_failed || group->repair.is_damaged) return false;
+    if (node->is_failed || node_group_is_damaged(group)) return false;
     const struct outbox_entry *newest =
         newest_over(node, command.key, is_found ? &row : NULL, UINT64_MAX);
     if (newest != NULL) is_found = newest->command.type == COMMAND_PUT;

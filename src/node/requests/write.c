@@ -588,7 +588,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
 
     /* These checks come before the proposal, while the client can still be told that the write was
      * not executed. */
-    if (group->apply.is_stalled && !command_has_flag(command->type, CMD_PASSES_STALL)) {
+    if (node_group_is_stalled(group) && !command_has_flag(command->type, CMD_PASSES_STALL)) {
         node_write_finish_later(node, write, TL_ERR_STALLED);
         return;
     }
@@ -716,7 +716,7 @@ static void requeue_locked(struct node_group *group)
 static bool is_token_known(struct node_group *group, struct node_write *write)
 {
     /* Without a usable local replica, only the leader can validate the client's timestamp. */
-    if (group->raft == NULL || group->repair.is_damaged) return true;
+    if (group->raft == NULL || node_group_is_damaged(group)) return true;
     if (!node_group_token_is_ahead(group, write->causal_token_us)) return true;
     TL_ASSERT(write->state == WRITE_QUEUED);
     if (write->causal_token_round == 0) write->causal_token_round = raft_read(group->raft);
@@ -802,14 +802,15 @@ void node_group_push_writes(struct node_group *group)
 
     struct node *node = group->node;
     bool is_leader = group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
-    if (!is_leader || group->repair.is_damaged || node->digests.is_diverged) requeue_locked(group);
+    if (!is_leader || node_group_is_damaged(group) || node->digests.is_diverged)
+        requeue_locked(group);
     TL_ASSERT(!node->is_failed);
     if (node->digests.is_diverged) {
         /* This node's state differs from the other replicas', so it must not serve writes. */
         node_group_refuse_writes(group);
         return;
     }
-    if (group->repair.is_last_resort && node_group_is_damaged_at(group, group->leader.id)) {
+    if (node_group_is_last_resort(group) && node_group_is_damaged_at(group, group->leader.id)) {
         refuse_damaged(group);
         return;
     }
@@ -819,7 +820,7 @@ void node_group_push_writes(struct node_group *group)
      * as not executed, or go to the next leader. */
     if (is_leader && !raft_hears_quorum(group->raft)) return;
     /* A leader with a damaged table proposes nothing, and transfers its leadership if possible. */
-    if (is_leader && group->repair.is_damaged) return;
+    if (is_leader && node_group_is_damaged(group)) return;
 
     struct proposing proposing = {.time_us = 0};
     if (is_leader) {
@@ -1007,7 +1008,7 @@ void node_writes_link_lost(struct node *node, raft_id peer)
 
 static enum tl_err no_leader(const struct node_group *group)
 {
-    if (group->repair.is_last_resort || node_group_is_damaged_at(group, group->leader.id))
+    if (node_group_is_last_resort(group) || node_group_is_damaged_at(group, group->leader.id))
         return TL_ERR_DAMAGED;
     return node_reaches_quorum(group->node) ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM;
 }

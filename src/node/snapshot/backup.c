@@ -328,7 +328,7 @@ static enum tl_err admit(struct node *node, raft_group id, uint64_t checkpoint,
     enum tl_err err = node_admit_request(node);
     if (err != TL_OK) return err;
     const struct node_group *group = node_find_group(node, id);
-    if (group != NULL && group->repair.is_damaged) return TL_ERR_DAMAGED;
+    if (group != NULL && node_group_is_damaged(group)) return TL_ERR_DAMAGED;
     if (group == NULL || !node_group_serves(group)) return TL_ERR_NOT_FOUND;
     if (group->rebuild.missing_bytes > 0) return TL_ERR_STALLED;
     struct node_snapshots *snapshots = &node->snapshots;
@@ -524,7 +524,7 @@ static void step(struct node *node, struct node_backup *backup)
         end(node, backup, TL_ERR_DIVERGED, "this node has diverged");
     } else if (group->replica.is_muted) {
         end(node, backup, TL_ERR_NO_LEADER, "the replica is being removed");
-    } else if (group->repair.is_damaged) {
+    } else if (node_group_is_damaged(group)) {
         end(node, backup, TL_ERR_DAMAGED, "the table is damaged");
     } else if (node->now_ns >= backup->used_ns + NODE_BACKUP_IDLE_NS) {
         end(node, backup, TL_ERR_NOT_FOUND, "the client has sent no request for 60 s");

@@ -40,7 +40,7 @@ void node_copy_step(struct node *node, struct node_receiving *receiving)
     struct node_group *group = node_find_group(node, receiving->group);
     /* The copy holds the log, and peers may be waiting for the deletion of a damaged entry. */
     bool is_log_damaged = group->log.damaged_index != 0;
-    if (node->is_stopping || group->replica.is_muted || group->repair.is_damaged ||
+    if (node->is_stopping || group->replica.is_muted || node_group_is_damaged(group) ||
         is_log_damaged) {
         atomic_store(&receiving->job.is_canceled, true);
         if (receiving->job.is_in_flight) return;

@@ -54,7 +54,7 @@ static void begin_table_switch(struct node_group *group, struct node_receiving *
 {
     struct node *node = group->node;
     raft_index index = receiving->info.state.index;
-    TL_ASSERT(group->log.is_held);
+    TL_ASSERT(node_group_holds_log(group));
     if (index < node_group_table_index_min(group)) {
         group->snapshot.installing = NULL;
         node_receive_reply(node, receiving, SNAPSHOT_REPLY_BROKEN, 0);
@@ -84,7 +84,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     struct raft *raft = node_group_input(group);
     if (raft == NULL) return;
 
-    if (group->log.is_held && receiving->info.state.index <= group->core.commit) {
+    if (node_group_holds_log(group) && receiving->info.state.index <= group->core.commit) {
         begin_table_switch(group, receiving);
         return;
     }
@@ -116,7 +116,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     group->snapshot.installing = NULL;
     /* If Raft cannot accept the snapshot yet, the installation is retried in the next iteration of
      * the event loop. */
-    if (err == TL_ERR_NO_LEADER || (err == TL_ERR_STALE && group->log.is_held)) return;
+    if (err == TL_ERR_NO_LEADER || (err == TL_ERR_STALE && node_group_holds_log(group))) return;
     TL_ASSERT(err != TL_ERR_BUSY); /* a group installs only one snapshot at a time */
     bool is_stale = err == TL_ERR_STALE;
     node_receive_reply(node, receiving, is_stale ? SNAPSHOT_REPLY_STALE : SNAPSHOT_REPLY_BROKEN, 0);
@@ -163,7 +163,7 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     group->flush.memtable_began_ns = 0;
     group->flush.costs.has_reached_small = false;
     group->rebuild = (struct group_rebuild){.is_needed = false};
-    group->apply.is_stalled = false;
+    node_group_set_stalled(group, false);
     group->throttle = (struct group_throttle){.rate = 0};
     node_group_reset_prefetch(group);
     memset(group->flush.frozen_order, 0, sizeof group->flush.frozen_order);
@@ -173,7 +173,8 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
 
 bool node_install_table(struct node_group *group, struct table *table, bool is_stand_in)
 {
-    group->repair.has_stand_in = is_stand_in;
+    node_group_set_stand_in(group, is_stand_in);
+    group->snapshot.closing = is_stand_in ? group->storage.table : NULL;
     node_group_drop_replay(group); /* the pending log reads were for the old table */
     enum tl_err err = replace_table(group, table);
     if (err == TL_OK) return true;
@@ -182,15 +183,6 @@ bool node_install_table(struct node_group *group, struct table *table, bool is_s
     tl_fault_set(&fault, group->storage.table_dir, group->id, 0, "no reader: %s", tl_err_text(err));
     node_fail(group->node, &fault);
     return false;
-}
-
-void node_install_end_damage(struct node_group *group)
-{
-    group->repair = (struct group_repair){.is_damaged = false};
-    group->log.is_held = false;
-    raft_set_log_full(group->raft, false);
-    group->node->metrics.tables_repaired_count++;
-    node_reports_wake(group->node);
 }
 
 static void report_installed(struct node_group *group, const struct node_receiving *receiving,
@@ -211,12 +203,11 @@ static void report_installed(struct node_group *group, const struct node_receivi
 static void end_repair(struct node_group *group)
 {
     struct node *node = group->node;
-    group->log.is_held = false;
     group->snapshot.offered_bytes = 0;
     group->snapshot.overruns_count = 0;
     group->snapshot.stored_max = 0;
-    if (!group->repair.is_damaged) return;
-    node_install_end_damage(group);
+    if (!node_group_is_damaged(group)) return;
+    node_group_end_damage(group);
     node_group_end_divergence(group);
     node_log(node, LOG_LEVEL_INFO, "table_repaired", "group=%u index=%llu", group->id,
              (unsigned long long)group->state.group.index);
@@ -298,7 +289,7 @@ void node_install_retire(struct node *node)
 
         /* A suspect table and its stand-in replace each other, and have the same directory. */
         if (strcmp(table_dir(table), group->storage.table_dir) == 0) {
-            if (table == group->repair.closing) group->repair.closing = NULL;
+            if (table == group->snapshot.closing) group->snapshot.closing = NULL;
             table_close(table);
             continue;
         }

@@ -130,8 +130,6 @@ void node_receive_end(struct node *node, struct node_receiving *receiving, const
     receiving->state = RECEIVING_DROPPING;
 
     if (receiving->peer == node->self && !was_dropping) {
-        struct node_group *group = node_find_group(node, receiving->group);
-        group->log.is_held = group->repair.is_damaged;
         node_copy_end(node, reason);
     } else if (reason != NULL) {
         node->metrics.snapshots_failed_count++;
@@ -180,7 +178,7 @@ static uint64_t estimate_table_bytes(const struct node_group *group,
     uint64_t bytes = uniform_table_bytes(info->items_count, item_bytes);
     /* A damaged table has about the same items, so its size corrects a misleading average. */
     uint64_t own_bytes = table_data_bytes(group->storage.table);
-    if (group->repair.is_damaged && own_bytes >= info->bytes) bytes = TL_MIN(bytes, own_bytes);
+    if (node_group_is_damaged(group) && own_bytes >= info->bytes) bytes = TL_MIN(bytes, own_bytes);
     uint64_t raised = bytes + bytes / OVERRUN_SHARE * group->snapshot.overruns_count;
     /* After this many overruns, even the usual maximum has been too low. */
     bool is_unusual = group->snapshot.overruns_count > OVERRUN_SHARE;
@@ -286,7 +284,7 @@ bool node_receive_is_wanted(const struct node_group *group, raft_index index)
 {
     /* A damaged LMDB table can be replaced by any snapshot, even an old one, as long as the local
      * log still has all entries after the snapshot's index. */
-    if (group->repair.is_damaged) return index >= node_group_table_index_min(group);
+    if (node_group_is_damaged(group)) return index >= node_group_table_index_min(group);
     return raft_snapshot_is_wanted(group->raft, index);
 }
 

@@ -241,7 +241,7 @@ bool node_send_accept_repair(struct node_group *group, const struct repair_reque
 {
     struct node *node = group->node;
     if (node->is_stopping || node->digests.is_diverged || group->replica.is_muted) return false;
-    if (group->repair.is_damaged || group->state.group.index < request->index_min) return false;
+    if (node_group_is_damaged(group) || group->state.group.index < request->index_min) return false;
     if (has_repair_request(group) && group->snapshot.repair.replica != request->replica) {
         return false; /* only one replica is repaired at a time */
     }
@@ -370,7 +370,7 @@ static struct choice choose(const struct node_sending *sending, const struct nod
 /* Returns true if a peer may need a snapshot of the group, and none is being sent. */
 static bool is_wanted(const struct node_group *group)
 {
-    return group->snapshot.is_wanted && !group->repair.is_damaged &&
+    return group->snapshot.is_wanted && !node_group_is_damaged(group) &&
            find(group->node, group->id) == NULL;
 }
 
@@ -688,7 +688,7 @@ static bool end_if_over(struct node *node, struct node_sending *sending)
     if (peer_of(node, sending->peer) == NULL) unneeded = "the peer is no longer a member";
     /* No snapshot is sent from a node that is stopping, has a damaged table, or whose state differs
      * from the other replicas'. */
-    bool is_ending = node->is_stopping || node->digests.is_diverged || group->repair.is_damaged;
+    bool is_ending = node->is_stopping || node->digests.is_diverged || node_group_is_damaged(group);
     if (is_ending)
         unneeded =
             node->is_stopping ? "this node is stopping" : "this replica is damaged or has diverged";

@@ -121,10 +121,7 @@ void node_issue_table_switch(struct node_group *group, uint64_t table_number);
 void node_install_done(struct node_group *group);
 /* Makes the replica continue from the state of `table`, which it takes over, and discards its
  * memtables. No flush of the group may be running. Returns false if the node has failed. */
-TL_MUST_CHECK bool node_install_table(struct node_group *group, struct table *table,
-                                      bool is_stand_in);
-/* Lets a damaged replica serve again, with the table that it has now. */
-void node_install_end_damage(struct node_group *group);
+bool node_install_table(struct node_group *group, struct table *table, bool is_stand_in);
 /* Closes and deletes a replaced table that has no readers left. The event loop calls this once per
  * iteration, after views_collect(). */
 void node_install_retire(struct node *node);

@@ -238,6 +238,8 @@ struct group_snapshot {
     /* The snapshot being installed, or NULL. During an installation nothing is applied, frozen or
      * flushed. */
     struct node_receiving *installing;
+    /* the table that a stand-in has replaced, until its last reader has ended; or NULL */
+    const struct table *closing;
     bool is_wanted;    /* true if a peer needs a snapshot from this leader */
     uint64_t check_ns; /* the time of the next search for a peer that needs a snapshot */
     uint32_t trails_count;

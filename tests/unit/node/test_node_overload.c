@@ -88,7 +88,7 @@ static struct tally write_for(uint32_t seconds)
 
         for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
             const struct node_group *group = node_find_group(cluster->sites[i].node, 1);
-            tally.stalled |= (uint32_t)group->apply.is_stalled << i;
+            tally.stalled |= (uint32_t)node_group_is_stalled(group) << i;
         }
 
         /* The time jumps, so that the entries of a step share their log commits. */

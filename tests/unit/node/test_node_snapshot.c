@@ -834,7 +834,7 @@ Test(node_snapshot, a_copy_whose_thread_hangs_releases_the_log)
     leader->snapshots[0]->is_running = true;
     cluster_pass(scene.cluster, JOB_STALLED_NS + CLUSTER_S);
     cr_assert_str_eq(leader->node->snapshots.defrag.error, "no progress for 60 s");
-    cr_assert_not(node_find_group(leader->node, NODE_DATA_GROUP)->log.is_held);
+    cr_assert_not(node_group_holds_log(node_find_group(leader->node, NODE_DATA_GROUP)));
     leader->holds_snapshots = false;
     cluster_pass(scene.cluster, CLUSTER_S);
     cr_assert_eq(node_defrag(leader->node, NODE_DATA_GROUP), TL_OK);
@@ -1054,7 +1054,7 @@ Test(node_snapshot, a_backup_waits_for_a_replica_that_lags)
     other->holds_flush = true;
     other->node->options.memtable_rows_max = 1;
     for (uint32_t i = 0; i < NODE_FROZEN_MAX + 3; i++) flush_once(&scene);
-    cr_assert(node_find_group(other->node, NODE_DATA_GROUP)->apply.is_stalled);
+    cr_assert(node_group_is_stalled(node_find_group(other->node, NODE_DATA_GROUP)));
     uint64_t id = begin_backup(other);
     cluster_pass(scene.cluster, 20 * CLUSTER_S);
     cr_assert_eq(other->node->snapshots.backups[0].state, BACKUP_READING);
