@@ -42,7 +42,6 @@ static void measure_commit(struct node *node, const struct node_batch *batch)
                   spent_us);
     histogram_add(&node->metrics.log_batch_entries, batch->entries_count);
     node_send_record_commit(node, spent_us);
-    moving_average_add(&node->health.log_commit_ns, spent_us * 1000);
     node_commit_times_add(node, spent_us);
 }
 
@@ -72,22 +71,15 @@ static void batch_done(struct node *node, struct node_batch *batch)
         struct raft *raft = node_group_input(group);
         if (raft == NULL) return;
         if (op->damaged_index != 0) {
-            group->log.is_dropping = false;
+            node_group_log_dropped(group);
         } else if (batch->is_trim) {
             node_group_trimmed(group, op);
         } else {
             raft_append_done(raft, batch->sequences[i]);
         }
 
-        if (op->install != NULL) {
-            installed(group);
-        } else if (op->out_has_base) {
-            raft_compacted(raft, &op->out_base);
-            node_group_report_unarchived(group, op->out_base.index,
-                                         op->damaged_index != 0 ? "healing" : NULL);
-            group->log.base_index = op->out_base.index;
-            if (op->damaged_index == 0) group->log.deleted_index = op->out_base.index;
-        }
+        node_group_move_base(group, op);
+        if (op->install != NULL) installed(group);
         if (op->out_damaged_index != 0) report_undeleted(group, op->out_damaged_index);
     }
 }
@@ -96,15 +88,11 @@ void node_on_log_done(struct node *node, struct node_log_batch *log, enum tl_err
                       const struct tl_fault *fault)
 {
     node_enter(node);
-    struct node_batch *batch = TL_CONTAINER_OF(log, struct node_batch, log);
-    TL_ASSERT(batch == node->commits.oldest); /* log batches complete in order, each once */
-    node->commits.oldest = batch->next;
-    if (node->commits.oldest == NULL) node->commits.newest = NULL;
+    struct node_batch *batch = node_end_batch(node, log);
     if (err != TL_OK) node_store_fail(node, err, fault);
     if (!node->is_failed) batch_done(node, batch);
     bool is_genesis = batch->is_genesis;
-    batch->next = node->commits.free;
-    node->commits.free = batch;
+    node_free_batch(node, batch);
     if (is_genesis && !node->is_failed) node_bootstrap_written(node);
 }
 
@@ -113,13 +101,12 @@ void node_on_flush_done(struct node *node, struct node_flush_job *job, enum tl_e
 {
     node_enter(node);
     TL_ASSERT(job == &node->flush.job);
-    struct node_group *group = TL_TAKE(&node->flush.group);
-    TL_ASSERT(group != NULL);
+    struct node_group *group = node_end_flush(node);
 
     if (err == TL_ERR_CANCELED) {
         TL_ASSERT(node->flush.is_abandoned);
     } else if (err == TL_ERR_PAGE_FULL) {
-        group->rebuild = (struct group_rebuild){.is_needed = true, .check_ns = node->now_ns};
+        node_rebuild_demand(group);
     } else if (err != TL_OK) {
         node_group_fail(group, err, fault);
     } else if (!node->is_failed) {
@@ -136,36 +123,11 @@ static void peer_read_done(struct node_group *group, struct node_job *job, enum 
     if (raft != NULL) raft_log_read_done(raft, job->read.peer, job->read.entries, entries_count);
 }
 
-/* Compares a log entry that was read back from the disk with its copy in memory, and stops the node
- * if they differ. The copy in memory is the one that is sent to peers. If the entry has meanwhile
- * been compacted out of the log, the read returns nothing and nothing is compared. */
-static void verify_read_done(struct node_group *group, struct node_job *job)
-{
-    TL_ASSERT(group->log.is_verifying);
-    TL_ASSERT(job->read.entries_count <= 1);
-    const struct buf *record = job->read.entries_count > 0 ? job->read.entries[0] : NULL;
-    const struct buf *held = raft_entry(group->raft, job->read.first);
-    bool is_same = record == NULL || held == NULL || entry_term(record) != entry_term(held) ||
-                   bytes_equal(buf_bytes(record), buf_bytes(held));
-    group->log.is_verifying = false;
-    if (is_same) {
-        raft_verified(group->raft);
-    } else {
-        struct tl_fault fault;
-        tl_fault_set(&fault, "log", group->id, job->read.first,
-                     "an entry in memory differs from its copy on the disk; the memory is faulty");
-        node_fail(group->node, &fault);
-    }
-    node_free_job(group->node, job);
-}
-
 void node_on_log_read_done(struct node *node, struct node_log_read *read, enum tl_err err,
                            const struct tl_fault *fault)
 {
     node_enter(node);
-    struct node_job *job = TL_CONTAINER_OF(read, struct node_job, read);
-    TL_ASSERT(job->is_in_flight);
-    job->is_in_flight = false;
+    struct node_job *job = node_job_returned(read);
     if (read->purpose == NODE_LOG_READ_QUERY) {
         node_log_query_read_done(node, job, err, fault);
         return;
@@ -185,16 +147,10 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
         node_free_job(node, job);
         break;
     case NODE_LOG_READ_APPLY:
-        /* Absorbed damage is in an applied entry, whose hash the read needs to check the next one.
-         * The read is repeated until the log has deleted the damaged entry. */
-        if (is_absorbed && !job->is_stale) {
-            node_free_job(node, TL_TAKE(&group->apply.replay_ahead));
-        } else {
-            node_group_replay_read_done(group, job);
-        }
+        node_group_replay_read_done(group, job, is_absorbed);
         break;
     case NODE_LOG_READ_VERIFY:
-        verify_read_done(group, job);
+        node_group_verify_read_done(group, job);
         break;
     case NODE_LOG_READ_QUERY:
         break; /* log queries are handled before the switch */
@@ -205,9 +161,6 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
                            const struct tl_fault *fault)
 {
     node_enter(node);
-    TL_ASSERT(job->is_in_flight);
-    job->is_in_flight = false;
-    if (node->is_failed) return; /* the job's resources are freed when the node is closed */
     if (node_snapshot_continue(node, job, err)) return;
 
     if (job->is_for_client) {
@@ -228,12 +181,6 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
     } else {
         node_receive_done(node, TL_CONTAINER_OF(job, struct node_receiving, job), err, fault);
     }
-}
-
-void node_on_prefetch_done(struct node *node, struct node_prefetch_job *job)
-{
-    TL_ASSERT(job == &node->prefetches.slots[job->number].job);
-    node->prefetches.slots[job->number].is_done = true;
 }
 
 /* ---- frames and connections ---- */
@@ -273,7 +220,7 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
     bool has_commit = message.type == RAFT_APPEND || message.type == RAFT_HEARTBEAT;
     if (has_commit && message.to == group->replica.id &&
         message.term >= raft_current_term(group->raft)) {
-        group->leader.has_sent = true;
+        node_group_hear_leader(group);
     }
 
     if (message.type == RAFT_TIMEOUT_NOW &&
@@ -297,7 +244,7 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
                         is_unfit || ((peer->damaged | peer->unchecked) >> group->id & 1) != 0);
     raft_set_drained(raft, message.from, peer->is_drained);
     if (message.type == RAFT_TIMEOUT_NOW && node->membership.is_drained)
-        peer->leadership.handed_ns = node->now_ns;
+        node_peer_note_handover(node, peer);
     raft_message(raft, &message);
     return TL_OK;
 }
@@ -310,14 +257,9 @@ static enum tl_err on_raft(struct node *node, struct node_peer *peer, struct byt
     enum tl_err err = raft_batch_head_decode(&reader, &head);
     if (err != TL_OK) return err;
 
-    peer->has_clock = true;
-    peer->clock_us = head.clock_us;
-    peer->clock_read_ns = node->now_ns;
-    peer->space.free_bytes = head.free_bytes;
-    peer->space.map_free_bytes = head.map_free_bytes;
-    peer->log_commit_age_ms = head.log_commit_age_ms;
+    node_peer_note_head(node, peer, &head);
     if (head.log_commit_age_ms >= NODE_LOG_COMMIT_SLOW_NS / 1000000)
-        peer->leadership.slow_ns = node->now_ns;
+        node_peer_note_slow(node, peer);
 
     bool is_unfit = node_differs(node, peer->id);
     for (uint32_t i = 0; i < head.messages_count && !node->is_failed; i++) {

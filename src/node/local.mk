@@ -58,7 +58,6 @@ libnode_a_SOURCES += \
 libnode_a_SOURCES += \
     src/node/maintenance/defrag.c \
     src/node/maintenance/maintenance.h \
-    src/node/maintenance/rebuild.c \
     src/node/maintenance/recheck.c \
     src/node/maintenance/repair.c \
     src/node/maintenance/scrub.c \
@@ -113,7 +112,8 @@ libnode_a_SOURCES += \
     src/node/rules/interval_tree.c src/node/rules/interval_tree.h \
     src/node/rules/lease_clock.c src/node/rules/lease_clock.h \
     src/node/rules/log_time.c src/node/rules/log_time.h \
-    src/node/rules/send_rate.c src/node/rules/send_rate.h
+    src/node/rules/send_rate.c src/node/rules/send_rate.h \
+    src/node/rules/wake.h
 
 libnode_a_SOURCES += \
     src/node/snapshot/backup.c \
@@ -122,6 +122,7 @@ libnode_a_SOURCES += \
     src/node/snapshot/install.c \
     src/node/snapshot/job.c \
     src/node/snapshot/long_job.c \
+    src/node/snapshot/rebuild.c \
     src/node/snapshot/receive.c \
     src/node/snapshot/send.c \
     src/node/snapshot/snapshot.h \

@@ -219,8 +219,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
 
     describe_aborted_jobs(node, out_status);
 
-    struct node_space space;
-    node_space_check(node, &space);
+    const struct node_space space = node_space_measure(node);
     out_status->free_bytes = node_free_bytes(node);
     out_status->rebuild_missing_bytes = node_rebuild_missing_bytes(node);
     out_status->space_lack = node_space_verdict(node, &space);

@@ -42,8 +42,7 @@ static void update_leader(struct node_group *group)
     node_group_leader_ends(group);
     struct node_peer *previous = node_find_peer(node, group->leader.id);
     if (previous != NULL) previous->led_until_ns = node->now_ns;
-    group->leader.id = leader;
-    group->leader.since_ns = node->now_ns;
+    node_group_set_leader(group, leader);
     const struct member *member = node_member(node, leader);
     node_log(node, LOG_LEVEL_INFO, "leader", "group=%u leader=%s term=%llu", group->id,
              member != NULL ? member->address : "none",
@@ -68,8 +67,7 @@ static void route_writes(struct node_group *group)
 {
     TL_ASSERT(group->raft == NULL);
     if (group->leader.id != group->report.from) {
-        group->leader.id = group->report.from;
-        group->leader.since_ns = group->node->now_ns;
+        node_group_set_leader(group, group->report.from);
         node_group_writes_leader_changed(group);
     }
     node_group_push_writes(group);
@@ -129,20 +127,6 @@ static void run_pass(struct node *node, uint64_t apply_limit_ns)
     node_deliver_reads(node);
 }
 
-static void expire_requests(struct node *node)
-{
-    TL_ASSERT(!node->is_failed);
-    if (node->now_ns < node->requests.check_ns) return;
-    uint64_t check_ns = NODE_NEVER;
-    for (uint32_t i = 0; i < node->routes_count; i++) {
-        node_group_expire_writes(node->groups[i], &check_ns);
-        node_group_expire_reads(node->groups[i], &check_ns);
-    }
-    node->requests.check_ns = check_ns;
-    node_deliver_writes(node);
-    node_deliver_reads(node);
-}
-
 /* ---- stopping ---- */
 
 void node_stop(struct node *node)
@@ -152,26 +136,10 @@ void node_stop(struct node *node)
     node->is_stopping = true;
 }
 
-/* Schedules a flush of everything applied so far, once the last request of a stopping node has
- * ended. The node does not wait for later writes of other nodes. */
-static void stop_step(struct node *node)
-{
-    if (!node->is_stopping || node->flush.has_stop_index) return;
-    if (node->requests.clients.count + node->requests.admin.count + node->requests.renewals_count >
-        0)
-        return;
-    TL_ASSERT(node->groups_count > 0);
-    node->flush.has_stop_index = true;
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        node->groups[i]->flush.stop_index = node->groups[i]->state.group.index;
-    }
-}
-
 void node_abandon_flushes(struct node *node)
 {
     TL_ASSERT(node->is_stopping);
-    node->flush.is_abandoned = true;
-    if (node->flush.group != NULL) table_cancel_flush(node->flush.job.table);
+    node_flush_abandon(node);
     if (node->snapshots.rebuilding != NULL) node_rebuild_yield(node->snapshots.rebuilding);
 }
 
@@ -269,20 +237,20 @@ static void turn_groups(struct node *node)
 
     /* The limits on work apply to the whole turn, so its passes share them. */
     for (uint32_t i = 0; i < node->routes_count; i++) {
-        node->groups[i]->apply.turn_bytes = 0;
-        node->groups[i]->writes.turn_bytes = 0;
+        node_group_reset_apply_budget(node->groups[i]);
+        node_group_reset_write_budget(node->groups[i]);
     }
     node_share_memtables(node);
     for (uint32_t i = 1; i < node->groups_count; i++) node_group_update_throttle(node->groups[i]);
     uint64_t apply_limit_ns = node_monotonic_ns(node) + NODE_APPLY_TURN_NS;
     do {
-        node->requests.has_new = false;
+        node_requests_begin_pass(node);
         run_pass(node, apply_limit_ns);
         passes_count++;
     } while (!node->is_failed && node->requests.has_new && passes_count < NODE_TURN_PASSES_MAX);
     if (node->is_failed) return;
 
-    expire_requests(node);
+    node_expire_requests(node);
     node_fetches_step(node);
     if (!node->is_failed) node_watches_step(node);
     if (!node->is_failed) node_checkpoints_step(node);
@@ -294,7 +262,7 @@ static void turn_groups(struct node *node)
     node_backfill_step(node);
     node_prefer_leaders(node);
     node_changes_step(node);
-    stop_step(node);
+    node_flush_stop_step(node);
 
     for (uint32_t i = 0; i < node->groups_count; i++) {
         node_group_drop_log_damage(node->groups[i]);
@@ -320,16 +288,6 @@ static void turn_groups(struct node *node)
     if (!node->is_failed) node_prefetches_submit(node);
 }
 
-static void set_peers(struct node *node)
-{
-    TL_ASSERT(node->placement != NULL);
-    struct member members[CLUSTER_MEMBERS_MAX];
-    for (uint32_t i = 0; i < node->peers_count; i++) members[i] = node->peers[i].member;
-    node->membership.has_new_peers = false;
-    node->io.set_peers(node->io.context, &node->placement->genesis.cluster_id, members,
-                       node->peers_count);
-}
-
 void node_turn(struct node *node)
 {
     node_enter(node);
@@ -345,7 +303,7 @@ void node_turn(struct node *node)
     if (node->groups_count == 0) node_bootstrap_step(node);
     if (node->groups_count > 0) {
         node_member_step(node);
-        if (node->membership.has_new_peers && !node->is_failed) set_peers(node);
+        if (node->membership.has_new_peers && !node->is_failed) node_member_set_peers(node);
         if (!node->is_failed) turn_groups(node);
     }
 
@@ -354,6 +312,6 @@ void node_turn(struct node *node)
     uint64_t due_ns = next_deadline(node);
     node->io.set_timer(node->io.context, due_ns);
     node_enter(node);
-    node->patience.due_ns = due_ns;
+    node_expect_turn(node, due_ns);
     histogram_add(&node->metrics.turn_us, (node->now_ns - began_ns) / 1000);
 }

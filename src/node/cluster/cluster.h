@@ -92,6 +92,8 @@ struct placement *node_placement_copy(const struct node *node);
 /* Proposes a new placement (members and replicas) that this node, not an operator, has decided on.
  * Takes ownership of `placement`. */
 void node_member_write_next(struct node *node, struct placement *placement);
+/* Tells the network layer of the present members. */
+void node_member_set_peers(struct node *node);
 
 /* ---- joiner.c ---- */
 /* Adds a node that has asked to become a member, if possible. Returns the status to send to that

@@ -444,3 +444,13 @@ struct placement *node_placement_copy(const struct node *node)
     *copy = *node->placement;
     return copy;
 }
+
+void node_member_set_peers(struct node *node)
+{
+    TL_ASSERT(node->placement != NULL);
+    struct member members[CLUSTER_MEMBERS_MAX];
+    for (uint32_t i = 0; i < node->peers_count; i++) members[i] = node->peers[i].member;
+    node->membership.has_new_peers = false;
+    node->io.set_peers(node->io.context, &node->placement->genesis.cluster_id, members,
+                       node->peers_count);
+}

@@ -563,11 +563,8 @@ static void maybe_hand_over(struct node *node)
     bool is_due = false;
     uint32_t down_count = 0;
     for (uint32_t i = 0; i < node->peers_count; i++) {
-        uint64_t *hidden_ns = &node->peers[i].observation.hidden_ns;
         down_count += !node_peer_is_up(node, &node->peers[i]);
-        if (*hidden_ns == 0 || node->now_ns < *hidden_ns + wait_ns) continue;
-        *hidden_ns = node->now_ns;
-        is_due = true;
+        is_due |= node_faults_restart_hidden(node, &node->peers[i], wait_ns);
     }
 
     struct raft *raft = is_due ? node_group_input(node->groups[0]) : NULL;

@@ -129,9 +129,9 @@ static void created(struct node *node)
     replica_job->state = REPLICA_JOB_NONE;
     node_groups_arrange(node);
     node_replicas_wake(node);
-    node->store.space_read_ns = 0;
+    node_space_changed(node);
     /* Replicas are created one at a time, so the remaining ones lag although the node works. */
-    node->health.copied_ns = node->now_ns;
+    node_note_copying(node);
     node_log(node, LOG_LEVEL_INFO, "replica_created", "group=%u joined=%llu",
              replica_job->group->id, (unsigned long long)replica_job->joined);
 }
@@ -227,7 +227,7 @@ static void destroyed(struct node *node)
 {
     struct node_replica_job *replica_job = &node->replica_job;
     replica_job->state = REPLICA_JOB_DELETING;
-    node->store.space_read_ns = 0;
+    node_space_changed(node);
     node_log(node, LOG_LEVEL_INFO, "replica_destroyed", "group=%u joined=%llu",
              replica_job->group->id, (unsigned long long)replica_job->joined);
     node_snapshot_give(node, &replica_job->job, SNAPSHOT_JOB_ABORT);
@@ -256,7 +256,7 @@ static bool destroy_one(struct node *node)
         struct node_group *group = node->groups[i];
         if (!group->replica.is_muted && !is_forgotten(group)) continue;
         if (!group->replica.is_muted) {
-            group->replica.is_muted = true;
+            node_group_mute(group);
             CRASH_POINT("replica-muted");
         }
 

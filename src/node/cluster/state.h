@@ -91,7 +91,7 @@ struct node_changes {
      * the end or outside a loop */
     struct node_change *next;
     /* when to next check the waiting requests to change the cluster's membership */
-    uint64_t check_ns;
+    wake_from check_ns;
 };
 
 /* The state of the placement (the cluster's members and the location of replicas), which is stored
@@ -115,7 +115,7 @@ struct node_membership {
     /* the write of a change to the cluster layout that this node has decided itself */
     struct node_write write;
     bool has_new_peers; /* true if the network layer has yet to be told of changed members */
-    uint64_t check_ns;  /* when the cluster's membership is next checked */
+    wake_from check_ns; /* when the cluster's membership is next checked */
     uint64_t ask_ns; /* when to next ask other nodes for the cluster layout, or send it to them */
     uint32_t next_asked; /* the index of the next peer to ask, in a large cluster */
     uint32_t next_voter; /* the index of the next voter to ask, in a large cluster */

@@ -184,3 +184,9 @@ enum tl_err node_on_backfill_reply(struct node *node, raft_id peer, struct bytes
     if (node->backfill.awaited == reply.group) node->backfill = (struct node_backfill){0};
     return TL_OK;
 }
+
+void node_group_restart_backfill(struct node_group *group)
+{
+    group->backfill = (struct group_backfill){.has_ended = false};
+    if (group->node->backfill.awaited == 0) group->node->backfill.check_ns = 0;
+}

@@ -126,7 +126,7 @@ static void begin_run(struct node *node)
         request->is_served = id == CHECKPOINT_ANY || run->id == CHECKPOINT_ANY;
         if (run->id == CHECKPOINT_ANY) run->id = id;
     }
-    while (run->id <= CHECKPOINT_ANY) run->id = node->incarnation + ++node->attempts.count; /* P1 */
+    while (run->id <= CHECKPOINT_ANY) run->id = node_next_nonce(node); /* P1 */
     for (raft_group group = 1; group <= TABLETS_COUNT; group++)
         send_command(run, group, COMMAND_HOLD);
 }

@@ -405,8 +405,8 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
  * which the reply will find it. The table has a slot for every request that can be waiting. */
 static uint64_t allocate_slot(struct node *node, struct node_fetch *fetch)
 {
-    uint64_t request_id = ++node->forwards.sequence;
-    while (*slot_of(node, request_id) != NULL) request_id = ++node->forwards.sequence;
+    uint64_t request_id = node_next_sequence(node);
+    while (*slot_of(node, request_id) != NULL) request_id = node_next_sequence(node);
     *slot_of(node, request_id) = fetch;
     return request_id;
 }
@@ -920,7 +920,7 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
     if (reply.err == TL_OK || (reply.err == TL_ERR_NOT_FOUND && fetch->query.kind == FETCH_ROW)) {
         struct node_group *group = node_find_group(node, fetch->query.group);
         if (fetch->is_substitute && group != NULL)
-            group->reads.fetched_index = TL_MAX(group->reads.fetched_index, reply.result.applied);
+            node_group_note_fetched(group, reply.result.applied);
         handle_result(node, fetch, reply.err, &reply.result);
     } else if (reply.err == TL_ERR_AHEAD && fetch->query.is_at) {
         finish(node, fetch, reply.err, NULL);

@@ -13,6 +13,8 @@ void node_backfill_link_lost(struct node *node, raft_id peer);
 TL_MUST_CHECK enum tl_err node_on_backfill(struct node *node, raft_id peer, struct bytes payload);
 TL_MUST_CHECK enum tl_err node_on_backfill_reply(struct node *node, raft_id peer,
                                                  struct bytes payload);
+/* Lets the replica ask for older events again, because its history is reloaded. */
+void node_group_restart_backfill(struct node_group *group);
 
 /* ---- checkpoint.c ---- */
 void node_checkpoints_step(struct node *node);

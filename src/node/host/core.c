@@ -39,10 +39,10 @@ static void add_op(struct node_group *group, struct node_batch *batch)
     };
 
     if (op->install != NULL) {
-        TL_ASSERT(group->log.install != NULL);
-        TL_ASSERT(group->log.install->base.index == op->install->base.index);
-        group->log.install->keeps_suffix = op->install->keeps_suffix;
-        batch->log.ops[i].install = group->log.install;
+        TL_ASSERT(group->snapshot.install != NULL);
+        TL_ASSERT(group->snapshot.install->base.index == op->install->base.index);
+        group->snapshot.install->keeps_suffix = op->install->keeps_suffix;
+        batch->log.ops[i].install = group->snapshot.install;
     } else {
         node_group_set_retention(group, &batch->log.ops[i]);
     }
@@ -111,6 +111,29 @@ static void verify_record(struct node_group *group, raft_index index)
     job->read.purpose = NODE_LOG_READ_VERIFY;
     job->read.peer = RAFT_ID_NONE;
     give_log_read(group, job);
+}
+
+/* Compares a log entry that was read back from the disk with its copy in memory, and stops the node
+ * if they differ. The copy in memory is the one that is sent to peers. If the entry has meanwhile
+ * been compacted out of the log, the read returns nothing and nothing is compared. */
+void node_group_verify_read_done(struct node_group *group, struct node_job *job)
+{
+    TL_ASSERT(group->log.is_verifying);
+    TL_ASSERT(job->read.entries_count <= 1);
+    const struct buf *record = job->read.entries_count > 0 ? job->read.entries[0] : NULL;
+    const struct buf *held = raft_entry(group->raft, job->read.first);
+    bool is_same = record == NULL || held == NULL || entry_term(record) != entry_term(held) ||
+                   bytes_equal(buf_bytes(record), buf_bytes(held));
+    group->log.is_verifying = false;
+    if (is_same) {
+        raft_verified(group->raft);
+    } else {
+        struct tl_fault fault;
+        tl_fault_set(&fault, "log", group->id, job->read.first,
+                     "an entry in memory differs from its copy on the disk; the memory is faulty");
+        node_fail(group->node, &fault);
+    }
+    node_free_job(group->node, job);
 }
 
 static void tell_backlogs(struct node_group *group)
@@ -379,4 +402,15 @@ struct raft *node_group_input(struct node_group *group)
     raft_set_busy(group->raft, node->now_ns < node->commits.busy_until_ns);
     raft_advance(group->raft, node->now_ns);
     return group->raft;
+}
+
+void node_group_reset_core(struct node_group *group)
+{
+    group->core.deadline_ns = NODE_NEVER;
+}
+
+void node_group_skip_to(struct node_group *group, raft_index index)
+{
+    group->core.applicable = TL_MAX(group->core.applicable, index);
+    group->core.commit = TL_MAX(group->core.commit, index);
 }

@@ -25,7 +25,7 @@ void node_group_check(const struct node_group *group)
     TL_ASSERT(group->state.group.index <= group->core.applicable);
     /* (2) only committed entries are applied */
     TL_ASSERT(group->core.applicable <= group->core.commit);
-    if (group->log.install != NULL) TL_ASSERT(group->snapshot.installing != NULL);
+    if (group->snapshot.install != NULL) TL_ASSERT(group->snapshot.installing != NULL);
     if (group->snapshot.installing != NULL)
         TL_ASSERT(group->snapshot.installing->group == group->id);
     if (group->apply.replay_ahead != NULL)
@@ -160,7 +160,7 @@ bool node_group_is_overloaded(const struct node_group *group)
 
 raft_index node_group_table_index_min(const struct node_group *group)
 {
-    return TL_MAX(group->log.base_index, group->log.damaged_index);
+    return TL_MAX(group->log.base_index, group->log_check.damaged_index);
 }
 
 bool node_group_is_rewound(const struct node_group *group)
@@ -386,17 +386,30 @@ struct node_job *node_take_job(struct node *node)
     return job;
 }
 
+struct node_job *node_job_returned(struct node_log_read *read)
+{
+    struct node_job *job = TL_CONTAINER_OF(read, struct node_job, read);
+    TL_ASSERT(job->is_in_flight);
+    job->is_in_flight = false;
+    return job;
+}
+
+void node_job_abandon(struct node_job *job)
+{
+    job->is_stale = true;
+}
+
 void node_free_job(struct node *node, struct node_job *job)
 {
     TL_ASSERT(!job->is_free);
     TL_ASSERT(!job->is_in_flight);
-    TL_ASSERT(!job->is_stale);
     TL_ASSERT(job->read.entries_count <= NODE_LOG_READ_ENTRIES_MAX);
     for (uint32_t i = 0; i < job->read.entries_count; i++) {
         buf_release(TL_TAKE(&job->read.entries[i]));
     }
     job->read.entries_count = 0;
     job->read.keeps_last_only = false;
+    job->is_stale = false;
     job->is_free = true;
     job->next_free = node->jobs.free;
     node->jobs.free = job;
@@ -429,10 +442,15 @@ uint64_t node_free_bytes(const struct node *node)
     return node->store.is_disk_full ? 0 : data_dir_free_bytes(node->store.data_dir);
 }
 
+void node_space_changed(struct node *node)
+{
+    node->store.space_read_ns = 0;
+}
+
 void node_set_disk_full(struct node *node, bool is_full)
 {
     node->store.is_disk_full = is_full;
-    node->store.space_read_ns = 0;
+    node_space_changed(node);
 }
 
 bool node_is_disk_full(const struct node *node)
@@ -487,7 +505,7 @@ void node_group_count_entry(struct node_group *group, const struct buf *entry)
     struct node_store *store = &group->node->store;
     group->log.entry_bytes_max = TL_MAX(group->log.entry_bytes_max, entry->count);
     if (!node_group_is_damaged(group)) { /* otherwise maintenance/repair.c keeps the space */
-        group->apply.backlog_bytes += entry->count;
+        group->log.backlog_bytes += entry->count;
         store->backlog_bytes += entry->count;
     }
     /* Even the smallest write makes a flush copy a page. */
@@ -496,8 +514,8 @@ void node_group_count_entry(struct node_group *group, const struct buf *entry)
 
 void node_group_reduce_backlog(struct node_group *group, uint64_t bytes)
 {
-    bytes = TL_MIN(bytes, group->apply.backlog_bytes);
-    group->apply.backlog_bytes -= bytes;
+    bytes = TL_MIN(bytes, group->log.backlog_bytes);
+    group->log.backlog_bytes -= bytes;
     group->node->store.backlog_bytes -= bytes;
 }
 
@@ -547,17 +565,17 @@ static uint64_t find_waiting(const struct node *node)
     return groups;
 }
 
-void node_space_check(const struct node *node, struct node_space *out_space)
+struct node_space node_space_measure(const struct node *node)
 {
     const struct node_options *options = &node->options;
-    out_space->free_bytes = left_of(node_free_bytes(node), unflushed_bytes(node));
+    struct node_space space = {.free_bytes = left_of(node_free_bytes(node), unflushed_bytes(node))};
 
     /* A flush that waits for space makes the node full. So the node gives up its leadership,
      * operators are alerted, and the group takes no new data that it could not flush. */
     uint64_t waiting = find_waiting(node);
     if (waiting != 0)
-        out_space->free_bytes = TL_MIN(out_space->free_bytes, left_of(options->free_bytes_min, 1));
-    out_space->reusing = find_reusing(node, out_space->free_bytes) & ~waiting;
+        space.free_bytes = TL_MIN(space.free_bytes, left_of(options->free_bytes_min, 1));
+    space.reusing = find_reusing(node, space.free_bytes) & ~waiting;
 
     uint64_t left = left_of(options->log_map_bytes, log_store_used_bytes(node->store.log));
     for (uint32_t i = 0; i < node->groups_count; i++) {
@@ -565,17 +583,17 @@ void node_space_check(const struct node *node, struct node_space *out_space)
         uint64_t used_bytes = table_data_bytes(node->groups[i]->storage.table);
         left = TL_MIN(left, left_of(options->table_map_bytes, used_bytes));
     }
-    out_space->map_free_bytes = left;
-    out_space->reserve_bytes =
-        data_dir_total_bytes(node->store.data_dir) / 100 * MOVES_RESERVE_PERCENT +
-        log_growth_bytes(node, out_space);
+    space.map_free_bytes = left;
+    space.reserve_bytes = data_dir_total_bytes(node->store.data_dir) / 100 * MOVES_RESERVE_PERCENT +
+                          log_growth_bytes(node, &space);
+    return space;
 }
 
 const struct node_space *node_space_now(struct node *node)
 {
     if (node->store.space_read_ns == 0 ||
         node->now_ns - node->store.space_read_ns >= NODE_SPACE_AGE_NS) {
-        node_space_check(node, &node->store.space);
+        node->store.space = node_space_measure(node);
         node->store.unmeasured_bytes = 0;
         node->store.space_read_ns = TL_MAX(node->now_ns, 1u);
     }

@@ -30,6 +30,11 @@ void node_execute(struct node *node);
  * began. Advancing the time can make a leader step down, so the caller must check the role after
  * this call. */
 struct raft *node_group_input(struct node_group *group);
+/* Prepares the values of a Raft core that has had no output yet. */
+void node_group_reset_core(struct node_group *group);
+/* Counts the entries up to `index` as committed and durable, because the table has them. */
+void node_group_skip_to(struct node_group *group, raft_index index);
+void node_group_verify_read_done(struct node_group *group, struct node_job *job);
 
 /* ---- prefetch.c ---- */
 /* Returns whether reads of the tables should be prefetched, because the page cache is cold. */
@@ -124,6 +129,10 @@ uint64_t node_group_age_ms(const struct node_group *group);
 /* Returns whether entries that were committed before the node started are still being applied. */
 bool node_is_replaying(const struct node *node);
 struct node_job *node_take_job(struct node *node);
+/* Records the end of a log read, and returns its job. */
+struct node_job *node_job_returned(struct node_log_read *read);
+/* Marks a job in flight as unneeded, so that it is only freed when it returns. */
+void node_job_abandon(struct node_job *job);
 void node_free_job(struct node *node, struct node_job *job);
 /* Schedules the next check of the cluster's membership, node_member_step(), for now or after a
  * delay. */
@@ -136,6 +145,12 @@ uint64_t node_free_bytes(const struct node *node);
 uint64_t node_last_reserve_bytes(const struct node *node);
 /* Returns the space that entries of this size may take in the log and the tables together. */
 uint64_t node_space_for_entries(uint64_t entries_bytes);
+/* Makes the next node_space_now() measure again, because files have changed. */
+void node_space_changed(struct node *node);
+static inline void node_count_proposed(struct node *node, uint64_t bytes)
+{
+    node->store.proposed_bytes += bytes;
+}
 /* Notes that the files may grow by `bytes`. The free space is measured again once such growth
  * amounts to a noticeable share of it. */
 void node_expect_growth(struct node *node, uint64_t bytes);
@@ -145,7 +160,7 @@ void node_group_count_entry(struct node_group *group, const struct buf *entry);
 void node_group_reduce_backlog(struct node_group *group, uint64_t bytes);
 /* Returns the value for log_op.retain_bytes_max. */
 uint64_t node_log_retain_bytes_max(struct node *node);
-void node_space_check(const struct node *node, struct node_space *out_space);
+struct node_space node_space_measure(const struct node *node);
 /* Returns a recent measurement of this node's free space; the result is borrowed. */
 const struct node_space *node_space_now(struct node *node);
 /* Returns whether free disk space is so low that memtables should be kept small. A flush needs
@@ -176,6 +191,11 @@ uint64_t node_patience_ns(const struct node *node);
 void node_note_gap(struct node *node, uint64_t ran_ns);
 /* Notices whether a peer that is heard again after an election timeout was a paused leader. */
 void node_note_silence_ended(struct node *node, const struct node_peer *peer);
+/* Records when the next turn is due. A much later turn shows a pause. */
+static inline void node_expect_turn(struct node *node, uint64_t due_ns)
+{
+    node->patience.due_ns = due_ns;
+}
 
 /* ---- retention.c ---- */
 /* Sets the fields of an op of the group's Raft core that govern the deletion of old entries. */
@@ -184,6 +204,8 @@ void node_group_set_retention(struct node_group *group, struct log_op *op);
 void node_trim_step(struct node *node);
 void node_group_trimmed(struct node_group *group, const struct log_op *op);
 uint64_t node_trim_deadline(const struct node *node);
+/* Records the new start of the log, if a durable op has deleted entries or installed a snapshot. */
+void node_group_move_base(struct node_group *group, const struct log_op *op);
 
 /* ---- log_batch.c ---- */
 struct node_batch *node_take_batch(struct node *node);
@@ -195,5 +217,8 @@ uint32_t node_log_commit_age_ms(const struct node *node);
 /* Logs a warning if the oldest log write is slow, and stops the node if that write hangs. */
 void node_check_log_commit(struct node *node);
 uint64_t node_log_commit_deadline(const struct node *node);
+/* Removes the oldest batch from those in flight. The caller frees the result. */
+struct node_batch *node_end_batch(struct node *node, struct node_log_batch *log);
+void node_free_batch(struct node *node, struct node_batch *batch);
 
 #endif

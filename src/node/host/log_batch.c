@@ -140,3 +140,18 @@ uint64_t node_log_commit_deadline(const struct node *node)
     uint64_t began_ns = node_batch_began_ns(node, node->commits.oldest);
     return TL_MIN(limit_ns, began_ns + NODE_LOG_COMMIT_SLOW_NS + 1);
 }
+
+struct node_batch *node_end_batch(struct node *node, struct node_log_batch *log)
+{
+    struct node_batch *batch = TL_CONTAINER_OF(log, struct node_batch, log);
+    TL_ASSERT(batch == node->commits.oldest); /* log batches complete in order, each once */
+    node->commits.oldest = batch->next;
+    if (node->commits.oldest == NULL) node->commits.newest = NULL;
+    return batch;
+}
+
+void node_free_batch(struct node *node, struct node_batch *batch)
+{
+    batch->next = node->commits.free;
+    node->commits.free = batch;
+}

@@ -223,3 +223,9 @@ void node_prefetches_close(struct node *node)
     for (uint32_t i = 0; i < NODE_PREFETCH_JOBS_MAX; i++)
         prefetch_destroy(TL_TAKE(&node->prefetches.slots[i].job.prefetch));
 }
+
+void node_on_prefetch_done(struct node *node, struct node_prefetch_job *job)
+{
+    TL_ASSERT(job == &node->prefetches.slots[job->number].job);
+    node->prefetches.slots[job->number].is_done = true;
+}

@@ -18,13 +18,13 @@ static void fill_op(const struct node_group *group, struct log_op *op)
 {
     struct node *node = group->node;
     op->deletable = node_group_holds_log(group) ? 0 : group->flush.durable_index;
-    op->keep_from = group->log.keep_from;
+    op->keep_from = group->snapshot.keep_from;
     op->retain_bytes_max = node_log_retain_bytes_max(node);
     op->spares_short_log = node->snapshots.pins_entries || node->archives.may_have_backlog;
     node_group_keep_unarchived(group, op);
 
     /* Only requests/log_damage.c deletes entries near a damaged page. */
-    if (group->log.damaged_index != 0) op->deletable = 0;
+    if (group->log_check.damaged_index != 0) op->deletable = 0;
 }
 
 void node_group_set_retention(struct node_group *group, struct log_op *op)
@@ -80,4 +80,17 @@ void node_group_trimmed(struct node_group *group, const struct log_op *op)
 uint64_t node_trim_deadline(const struct node *node)
 {
     return node->commits.trim_ns != 0 ? node->commits.trim_ns : NODE_NEVER;
+}
+
+void node_group_move_base(struct node_group *group, const struct log_op *op)
+{
+    if (op->install != NULL) {
+        group->log.base_index = op->install->base.index;
+    } else if (op->out_has_base) {
+        raft_compacted(group->raft, &op->out_base);
+        node_group_report_unarchived(group, op->out_base.index,
+                                     op->damaged_index != 0 ? "healing" : NULL);
+        group->log.base_index = op->out_base.index;
+        if (op->damaged_index == 0) group->log.deleted_index = op->out_base.index;
+    }
 }

@@ -93,24 +93,6 @@ struct group_core {
     uint64_t deadline_ns;
 };
 
-/* The group's leader, as far as this node knows. If this node has no replica of the group, the
- * leader is taken to be the sender of the group's last status report. */
-struct group_leader {
-    raft_id id; /* the member id of the group's leader, or RAFT_ID_NONE if unknown */
-    uint64_t since_ns;
-    /* true if an append or heartbeat has come from the leader since the last turn of the event
-     * loop */
-    bool has_sent;
-    /* The latest time at which this replica is known to have been up to date: it has applied all
-     * entries committed by then. 0 if it never was. */
-    uint64_t caught_up_ns;
-    /* The time at which the leader announced a commit index that this replica has not applied yet;
-     * 0 if there is no such index. The announced index and its term follow. */
-    uint64_t target_ns;
-    raft_index target_index;
-    raft_term target_term;
-};
-
 /* The condition of the replica's table. Only condition.h and condition.c use the fields. */
 struct group_condition {
     enum table_marker mark;
@@ -134,18 +116,14 @@ struct group_log {
     raft_index deleted_index; /* the last entry that the retention has deleted since the start */
     uint64_t trim_ns;         /* the earliest time of the group's next trim (host/retention.c) */
     uint64_t entry_bytes_max; /* the size of the largest entry that this process has appended */
-    /* the first log entry that must be kept for a peer that is sent a snapshot, or 0 */
-    raft_index keep_from;
-    raft_index damaged_index; /* the last damaged entry that is waiting for its deletion, or 0 */
-    bool is_dropping;         /* true while a log commit deletes entries up to damaged_index */
+    /* the size of the entries that were appended since the log or the table was last opened,
+     * replaced or truncated, and are not applied yet */
+    uint64_t backlog_bytes;
     bool is_verifying;
-    struct log_install *install; /* the log operation that switches to a snapshot, or NULL */
     struct log_time time; /* the clock for the timestamps of entries that this node proposes */
     /* The log's last index and term at startup. */
     raft_index start_last_index;
     raft_term start_term;
-    /* the query that checks the whole log for damage, after startup and periodically */
-    struct node_log_query start_check;
 };
 
 /* The batches of log operations that are given to the log writer thread (host/log_batch.c). */
@@ -184,7 +162,7 @@ struct node_store {
     struct node_space space;
     uint64_t space_read_ns;    /* when free space was last measured; 0 to force a new measurement */
     uint64_t unmeasured_bytes; /* the growth of the files that was announced since then */
-    uint64_t backlog_bytes;    /* the sum of apply.backlog_bytes over all groups */
+    uint64_t backlog_bytes;    /* the sum of log.backlog_bytes over all groups */
     uint64_t proposed_bytes;   /* the size of the writes that are proposed, but not appended yet */
     bool is_disk_full;         /* true while node_set_disk_full() simulates a full disk */
 };
@@ -298,8 +276,10 @@ struct node_group {
     struct group_suspicions suspicions;
     struct group_transfer transfer;
     struct group_log log;
+    struct group_log_check log_check;
     struct archive_wait archive_wait;
     struct group_digests digests;
+    struct group_mark mark;
 
     struct group_writes writes;
     struct group_reads reads;
@@ -379,6 +359,7 @@ struct node {
     struct node_prefetches prefetches;
     struct node_flush flush;
     struct node_snapshots snapshots;
+    struct node_rewrites rewrites;
     struct node_scrub scrub;
     struct node_recheck recheck;
 
@@ -392,6 +373,7 @@ struct node {
     struct history_pool deletions; /* the memory of the histories of deletions */
     struct node_history_demand history_demand;
     struct node_backfill backfill;
+    struct node_tentative tentative;
     struct node_outbox outbox;
     struct node_log_queries log_queries;
 

@@ -535,3 +535,13 @@ void node_prefer_leaders(struct node *node)
         if (hand_to_preferred(node->groups[i])) return;
     }
 }
+
+void node_peer_note_slow(const struct node *node, struct node_peer *peer)
+{
+    peer->leadership.slow_ns = node->now_ns;
+}
+
+void node_peer_note_handover(const struct node *node, struct node_peer *peer)
+{
+    peer->leadership.handed_ns = node->now_ns;
+}

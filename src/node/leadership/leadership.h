@@ -34,6 +34,10 @@ enum transfer_verdict node_check_successor(const struct raft_status *status, raf
 /* Transfers the group's leadership if another voter can lead. Called when the node is stopping, its
  * state differs from the other replicas', or the group's table is damaged. */
 void node_group_hand_over(struct node_group *group);
+/* Records that the peer has reported a slow log commit. */
+void node_peer_note_slow(const struct node *node, struct node_peer *peer);
+/* Records that the peer has handed a group to this drained node. */
+void node_peer_note_handover(const struct node *node, struct node_peer *peer);
 
 /* ---- transfer.c ---- */
 void node_leader_transfers_step(struct node *node);

@@ -18,7 +18,7 @@ struct peer_leadership {
 struct group_transfer {
     /* the earliest time at which a node that must not stay leader next tries to transfer
      * leadership */
-    uint64_t retry_ns;
+    wake_from retry_ns;
     /* the earliest time at which a leader without free disk space next tries to transfer
      * leadership */
     uint64_t space_retry_ns;

@@ -27,8 +27,8 @@
 /* Sets the group that this node's reports name as being rewritten; 0 for none. */
 static void announce(struct node *node, raft_group id)
 {
-    node->snapshots.rewriting = id;
-    node->snapshots.announced_ns = node->now_ns;
+    node->rewrites.group = id;
+    node->rewrites.announced_ns = node->now_ns;
 }
 
 /* ---- one rewrite ---- */
@@ -42,25 +42,9 @@ static enum tl_err begin(struct node *node, raft_group id)
     if (node_group_is_damaged(group)) return TL_ERR_DAMAGED;
     if (group->state.group.index == 0) return TL_ERR_STARTING;
 
-    struct node_defrag_status *status = &node->snapshots.defrag;
-    if (status->is_running || node_receive_find(node, id) != NULL) return TL_ERR_BUSY;
-    uint64_t needed = table_data_bytes(group->storage.table) + node_copy_reserve_bytes(node);
-    if (node_free_bytes(node) < needed) return TL_ERR_NO_SPACE;
-    struct node_receiving *receiving = node_receive_take(group, node->self);
-    if (receiving == NULL) return TL_ERR_BUSY;
-
-    receiving->state = RECEIVING_COPYING;
-    receiving->info = (struct snapshot_info){.group = id, .state = group->state.group};
-    node_group_want_flush(group, group->state.group.index);
-
-    *status = (struct node_defrag_status){
-        .is_running = true,
-        .group = id,
-        .number = status->number + 1,
-        .bytes_before = table_file_bytes(group->storage.table),
-    };
-    announce(node, id);
-    return TL_OK;
+    err = node_copy_begin(group);
+    if (err == TL_OK) announce(node, id);
+    return err;
 }
 
 enum tl_err node_defrag(struct node *node, raft_group id)
@@ -103,7 +87,7 @@ static bool has_all_voters(const struct node_group *group)
 static bool is_ready(const struct node_group *group)
 {
     const struct node *node = group->node;
-    return group->storage.defrag_ns != 0 && node->now_ns >= group->storage.defrag_ns &&
+    return group->snapshot.defrag_ns != 0 && node->now_ns >= group->snapshot.defrag_ns &&
            node_group_serves(group) && !node_group_is_unchecked(group) &&
            !node_backup_is_using(group) && !node_send_is_using(group) &&
            !node_scrub_is_using(group) && has_all_voters(group) &&
@@ -127,14 +111,14 @@ static raft_id find_rival(const struct node_group *group)
 /* Begins the announced rewrite, keeps waiting, or ends the announcement. */
 static void advance(struct node *node)
 {
-    struct node_group *group = node_find_group(node, node->snapshots.rewriting);
+    struct node_group *group = node_find_group(node, node->rewrites.group);
     if (node->snapshots.defrag.is_running || (group != NULL && node_group_is_rewound(group)))
         return;
     raft_id rival = group != NULL ? find_rival(group) : RAFT_ID_NONE;
     if (group == NULL || !is_ready(group) || (rival != RAFT_ID_NONE && rival < node->self)) {
         announce(node, 0);
     } else if (rival == RAFT_ID_NONE &&
-               node->now_ns >= node->snapshots.announced_ns + ANNOUNCEMENT_NS) {
+               node->now_ns >= node->rewrites.announced_ns + ANNOUNCEMENT_NS) {
         if (begin(node, group->id) != TL_OK) announce(node, 0);
     }
 }
@@ -142,29 +126,25 @@ static void advance(struct node *node)
 void node_defrag_plan(struct node *node)
 {
     if (node->now_ns < node_defrag_deadline(node)) return;
-    node->snapshots.defrag_check_ns = node->now_ns + CHECK_INTERVAL_NS;
-    if (node->snapshots.rewriting != 0) advance(node);
+    node->rewrites.check_ns = node->now_ns + CHECK_INTERVAL_NS;
+    if (node->rewrites.group != 0) advance(node);
     for (uint32_t i = 1; i < node->groups_count && node->options.defrag_after_ns > 0; i++) {
         struct node_group *group = node->groups[i];
-        if (!is_sparse(group)) {
-            group->storage.defrag_ns = 0;
-        } else if (group->storage.defrag_ns == 0) {
-            group->storage.defrag_ns = node->now_ns + node->options.defrag_after_ns;
-        }
-        if (node->snapshots.rewriting == 0 && is_ready(group) && find_rival(group) == RAFT_ID_NONE)
+        node_copy_schedule(group, is_sparse(group));
+        if (node->rewrites.group == 0 && is_ready(group) && find_rival(group) == RAFT_ID_NONE)
             announce(node, group->id);
     }
 }
 
 uint64_t node_defrag_deadline(const struct node *node)
 {
-    bool has_work = node->options.defrag_after_ns > 0 || node->snapshots.rewriting != 0;
-    return has_work && node->groups_count > 0 ? node->snapshots.defrag_check_ns : NODE_NEVER;
+    bool has_work = node->options.defrag_after_ns > 0 || node->rewrites.group != 0;
+    return has_work && node->groups_count > 0 ? node->rewrites.check_ns : NODE_NEVER;
 }
 
 bool node_defrag_is_slow(const struct node_group *group)
 {
     const struct node_snapshots *snapshots = &group->node->snapshots;
     return snapshots->defrag.is_running && snapshots->defrag.group == group->id &&
-           group->node->now_ns >= snapshots->announced_ns + LENGTHY_NS;
+           group->node->now_ns >= group->node->rewrites.announced_ns + LENGTHY_NS;
 }

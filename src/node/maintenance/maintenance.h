@@ -3,7 +3,6 @@
  *   repair.c    a replica with a damaged table asks for a snapshot
  *   recheck.c   a suspect table that no peer replaces returns to service after a check
  *   defrag.c    a replica replaces its table by a compact copy
- *   rebuild.c   a flush builds a new table, if that is necessary or faster
  *   scrub.c     the background check of tables and logs for damage
  */
 
@@ -19,20 +18,6 @@ uint64_t node_defrag_deadline(const struct node *node);
 /* Returns whether the group's table has been copied for so long that the replica should not lead.
  * A leader's writes would wait while it applies the entries of that time again. */
 bool node_defrag_is_slow(const struct node_group *group);
-
-/* ---- rebuild.c ---- */
-/* Begins to flush the oldest frozen memtable by an optional rebuild, if that is faster and nothing
- * is in the way. Returns false if the caller has to flush in place. */
-TL_MUST_CHECK bool node_rebuild_if_faster(struct node_group *group);
-/* Begins the rebuild of a table whose flush has failed with TL_ERR_PAGE_FULL, and cancels a rebuild
- * that is no longer wanted. */
-void node_rebuild_step(struct node *node);
-uint64_t node_rebuild_deadline(const struct node *node);
-/* Returns the largest amount of additional free space for which a rebuild waits, or 0. */
-uint64_t node_rebuild_missing_bytes(const struct node *node);
-void node_rebuild_job_done(struct node *node, enum tl_err err, const struct tl_fault *fault);
-/* Makes the group use its rebuilt table, after the log has durably recorded the switch. */
-void node_rebuild_switched(struct node *node);
 
 /* ---- repair.c ---- */
 void node_repairs_step(struct node *node);

@@ -82,7 +82,7 @@ void node_recheck_step(struct node_group *group)
 static enum tl_err match_log(struct node_group *group, const struct group_state *state,
                              struct tl_fault *out_fault)
 {
-    if (state->index < group->log.damaged_index) {
+    if (state->index < group->log_check.damaged_index) {
         tl_fault_set(out_fault, "log", group->id, 0, "an entry after the table is damaged");
         return TL_ERR_DAMAGED;
     }
@@ -128,8 +128,7 @@ static enum tl_err resume(struct node_group *group, struct tl_fault *out_fault)
     if (err == TL_OK) err = node_recheck_unmark(group, &recheck->job, out_fault);
     if (err != TL_OK || !node_install_table(group, TL_TAKE(&recheck->table), false)) return err;
 
-    if (!node_group_is_rewound(group)) raft_applied(group->raft, group->state.group.index);
-    group->leader.caught_up_ns = 0;
+    node_group_resume_apply(group);
     node_member_wake(node);
     node_group_writes_installed(group);
     node_group_end_damage(group);

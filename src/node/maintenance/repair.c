@@ -185,7 +185,7 @@ static void record_confirmation(struct node_group *group)
     repair->confirmed_ns = node->now_ns;
     if (repair->missing_bytes == 0 && repair->failures_count < SNAPSHOT_EXCUSED_FAILURES &&
         node->now_ns >= repair->chosen_ns + SNAPSHOT_SLOW_CUT_NS)
-        node->health.copied_ns = node->now_ns;
+        node_note_copying(node);
 }
 
 enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload)

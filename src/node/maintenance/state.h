@@ -1,4 +1,4 @@
-/* state.h - the state of scrubs, repairs and rebuilds. */
+/* state.h - the state of scrubs, repairs and defrags. */
 
 #ifndef TL_NODE_MAINTENANCE_STATE_H
 #define TL_NODE_MAINTENANCE_STATE_H
@@ -33,12 +33,11 @@ struct node_scrub {
     uint64_t age_at_start_ns; /* the age of the last pass at the start; 0 after another pass */
 };
 
-/* A flush that builds a new table (rebuild.c). */
-struct group_rebuild {
-    bool is_needed;         /* true if LMDB cannot write the oldest frozen memtable in place */
-    uint64_t check_ns;      /* the earliest time of the next attempt */
-    uint64_t table_bytes;   /* the estimated size of the new table; 0 until it is estimated */
-    uint64_t missing_bytes; /* the additional free space for which the rebuild waits */
+/* The turns that the replicas take at rewriting their tables (defrag.c). */
+struct node_rewrites {
+    raft_group group;      /* the group whose rewrite this node announces, or 0 */
+    uint64_t announced_ns; /* when that rewrite was announced, or has begun */
+    uint64_t check_ns;     /* when the tables are next checked for free pages */
 };
 
 /* The progress of replacing a damaged table (repair.c). */

@@ -48,16 +48,15 @@ static void write_changes(struct node *node)
 {
     struct node_outbox *outbox = &node->outbox;
     TL_ASSERT(!outbox->is_writing);
-    if (outbox->unwritten == NULL && !outbox->has_change) return;
+    if (node->tentative.unwritten == NULL && !outbox->has_change) return;
     outbox->op = outbox->change;
     outbox->op.head = outbox->entries.head;
-    outbox->op.added = outbox->unwritten;
-    for (const struct outbox_entry *entry = outbox->unwritten; entry != NULL; entry = entry->next) {
+    outbox->op.added = node_take_unwritten(node);
+    for (const struct outbox_entry *entry = outbox->op.added; entry != NULL; entry = entry->next) {
         outbox->op.added_count++;
     }
     outbox->change = (struct outbox_op){.removed = 0};
     outbox->has_change = false;
-    outbox->unwritten = NULL;
     outbox->is_writing = true;
     struct node_batch *batch = node_take_batch(node);
     batch->log.ops[batch->log.ops_count++] = (struct log_op){.outbox = &outbox->op};
@@ -344,7 +343,7 @@ enum tl_err node_outbox_open(struct node *node, struct tl_fault *out_fault)
     enum tl_err err = log_store_outbox(node->store.log, &outbox->entries, out_fault);
     if (err != TL_OK || outbox->entries.count == 0) return err;
     outbox->durable = outbox->entries.head.number;
-    outbox->time_us = outbox->entries.last->time_us;
+    node_tentative_resume(node);
     node_log(node, LOG_LEVEL_INFO, "tentative_writes_left", "count=%u", outbox->entries.count);
     return TL_OK;
 }

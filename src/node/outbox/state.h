@@ -25,11 +25,7 @@ enum outbox_stage {
  * sends to a leader later. */
 struct node_outbox {
     struct outbox entries;
-    /* the first queued write not yet given to the log writer, or NULL */
-    struct outbox_entry *unwritten;
-    uint64_t durable; /* the number of the last queued write that is on the disk */
-    /* the timestamp last returned to a client for a write accepted without a quorum */
-    uint64_t time_us;
+    uint64_t durable;         /* the number of the last queued write that is on the disk */
     struct write_list writes; /* clients' writes that wait until their entries are durable */
     bool is_writing;
     struct outbox_op op;     /* the update of the on-disk queue that is being written */

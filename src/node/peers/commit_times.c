@@ -18,6 +18,7 @@
 
 void node_commit_times_add(struct node *node, uint64_t spent_us)
 {
+    moving_average_add(&node->health.log_commit_ns, spent_us * 1000);
     struct commit_sample *samples = node->health.samples;
     if (node->now_ns < samples[0].ended_ns + SAMPLE_INTERVAL_NS) return;
     memmove(&samples[1], &samples[0], (COMMIT_SAMPLES_COUNT - 1) * sizeof samples[0]);

@@ -237,3 +237,16 @@ void node_faults_reset(const struct node *node, struct node_peer *peer)
                    .losses_count = peer->observation.health.losses_count},
     };
 }
+
+void node_note_copying(struct node *node)
+{
+    node->health.copied_ns = node->now_ns;
+}
+
+bool node_faults_restart_hidden(const struct node *node, struct node_peer *peer, uint64_t wait_ns)
+{
+    uint64_t *hidden_ns = &peer->observation.hidden_ns;
+    if (*hidden_ns == 0 || node->now_ns < *hidden_ns + wait_ns) return false;
+    *hidden_ns = node->now_ns;
+    return true;
+}

@@ -44,9 +44,9 @@ void node_group_copy_mark(struct node_group *group)
     /* Wait until an entry of this term is applied, because until then the log may hold an earlier
      * leader's unapplied entry that raises the format version. */
     if (group->state.group.term != term) return;
-    if (group->writes.marked_term == term && group->writes.marked_formats == formats) return;
+    if (group->mark.term == term && group->mark.formats == formats) return;
 
     if (!node_group_propose_mark(group)) return; /* the next call proposes the entry again */
-    group->writes.marked_term = term;
-    group->writes.marked_formats = formats;
+    group->mark.term = term;
+    group->mark.formats = formats;
 }

@@ -104,6 +104,16 @@ enum member_fault node_peer_fault(const struct node *node, const struct node_pee
 void node_faults_observe(struct node *node);
 /* Begins the observation of a member, which is then neither faulty nor healthy yet. */
 void node_faults_reset(const struct node *node, struct node_peer *peer);
+/* Records progress in creating or filling a replica. */
+void node_note_copying(struct node *node);
+/* Records that a write that was proposed at proposed_ns has its result. */
+static inline void node_note_proposal(struct node *node, uint64_t proposed_ns)
+{
+    moving_average_add(&node->health.proposal_ns, node->now_ns - proposed_ns);
+    node->health.proposed_ns = proposed_ns;
+}
+/* Returns whether only other voters have heard the peer for wait_ns, and then counts anew. */
+bool node_faults_restart_hidden(const struct node *node, struct node_peer *peer, uint64_t wait_ns);
 
 /* ---- pace.c ---- */
 #define NODE_REPORT_SLOW_NS 2000000000ull /* the longest interval between reports */
@@ -192,6 +202,17 @@ bool node_group_is_damaged_at(const struct node_group *group, raft_id store);
  * damaged or to differ from this node's. The group must have a replica on this node. */
 bool node_group_is_healthy_at(const struct node_group *group, const struct node_peer *peer);
 bool node_group_has_healthy_peer(const struct node_group *group);
+/* Records the clock, the free space and the disk's delay that precede a peer's Raft messages. */
+static inline void node_peer_note_head(const struct node *node, struct node_peer *peer,
+                                       const struct raft_batch_head *head)
+{
+    peer->has_clock = true;
+    peer->clock_us = head->clock_us;
+    peer->clock_read_ns = node->now_ns;
+    peer->space.free_bytes = head->free_bytes;
+    peer->space.map_free_bytes = head->map_free_bytes;
+    peer->log_commit_age_ms = head->log_commit_age_ms;
+}
 
 /* ---- voters.c; the sets contain positions in node->peers ---- */
 /* Returns the group's real voters, from the leader's report or the newest configuration of this

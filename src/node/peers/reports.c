@@ -522,7 +522,7 @@ static void send_reports(struct node *node, struct report *report, bool is_round
 
     uint32_t down_count = node_is_observer(node, node->self) ? report->down_count : 0;
     report->unchecked = (uint32_t)node_find_unchecked(node);
-    report->rewriting = node->snapshots.rewriting;
+    report->rewriting = node->rewrites.group;
 
     uint64_t deadline_ns = is_round ? NODE_NEVER : node->reports.deadline_ns;
     for (uint32_t i = 0; i < node->peers_count; i++) {

@@ -4,6 +4,7 @@
 #define TL_NODE_PEERS_STATE_H
 
 #include "../rules/health.h"
+#include "../rules/wake.h"
 
 /* rings of state hashes per group: one for this node, one for each other member */
 #define NODE_DIGEST_RINGS (CLUSTER_MEMBERS_MAX + 1u)
@@ -41,7 +42,7 @@ struct received_report {
 /* The periodic status reports that this node sends to the other members (reports.c). */
 struct node_reports {
     uint64_t throttled_until_ns; /* the time after which no report with write rates is recent */
-    uint64_t sent_ns;   /* when the last status report was sent to peers; 0 to send a report now */
+    wake_from sent_ns;  /* when the last status report was sent to peers; 0 to send a report now */
     uint64_t slow_ns;   /* when the next report is due for the peers that get the slow rate */
     bool has_due;       /* true if pace.is_due is set for some peer */
     struct report last; /* the last report that was sent to all peers */
@@ -124,6 +125,12 @@ struct group_digests {
     /* the log index since which this replica's state differs from that of a quorum, or 0 */
     raft_index diverged_at;
     bool has_differed; /* true once a ring's differs_at has been set */
+};
+
+/* This leader's last proposal to raise the group's format version (formats.c). */
+struct group_mark {
+    raft_term term;
+    uint32_t formats;
 };
 
 /* The errors for lack of free space that were last logged (space.c). TL_OK means that there

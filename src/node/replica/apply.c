@@ -47,16 +47,21 @@ static void read_ahead(struct node_group *group, raft_index first)
     group->node->io.log_read(group->node->io.context, &job->read);
 }
 
-void node_group_replay_read_done(struct node_group *group, struct node_job *job)
+void node_group_replay_read_done(struct node_group *group, struct node_job *job, bool is_damaged)
 {
     TL_ASSERT(job->read.purpose == NODE_LOG_READ_APPLY);
     TL_ASSERT(!job->is_in_flight);
     if (job->is_stale) {
-        job->is_stale = false;
         node_free_job(group->node, job);
         return;
     }
     TL_ASSERT(job == group->apply.replay_ahead);
+    /* Absorbed damage is in an applied entry, whose hash the read needs to check the next one. The
+     * read is repeated until the log has deleted the damaged entry. */
+    if (is_damaged) {
+        node_free_job(group->node, TL_TAKE(&group->apply.replay_ahead));
+        return;
+    }
     if (job->read.entries_count > 0) return;
     if (group->snapshot.installing != NULL &&
         group->snapshot.installing->state == RECEIVING_INSTALLING) {
@@ -400,8 +405,20 @@ void node_group_drop_replay(struct node_group *group)
     struct node_job *ahead = TL_TAKE(&group->apply.replay_ahead);
     if (ahead == NULL) return;
     if (ahead->is_in_flight) {
-        ahead->is_stale = true; /* the unneeded log read is freed when it completes */
+        node_job_abandon(ahead);
     } else {
         node_free_job(node, ahead);
     }
+}
+
+void node_group_resume_apply(struct node_group *group)
+{
+    if (!node_group_is_rewound(group)) raft_applied(group->raft, group->state.group.index);
+    group->leader.caught_up_ns = 0;
+}
+
+void node_group_set_leader(struct node_group *group, raft_id leader)
+{
+    group->leader.id = leader;
+    group->leader.since_ns = group->node->now_ns;
 }

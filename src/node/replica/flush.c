@@ -228,6 +228,11 @@ struct flush_point *node_group_want_flush_at(struct node_group *group, uint64_t 
     return point;
 }
 
+void flush_point_free(struct flush_point *point)
+{
+    if (point != NULL) *point = (struct flush_point){.checkpoint = 0};
+}
+
 void node_group_released(struct node_group *group, uint64_t checkpoint)
 {
     for (uint32_t i = 0; i < NODE_BACKUPS_MAX; i++) {
@@ -330,6 +335,18 @@ void node_group_maybe_freeze(struct node_group *group)
         freeze(group, freeze_decide_size(&facts, &limits) != FREEZE_NONE);
 }
 
+void node_group_reset_flush(struct node_group *group)
+{
+    struct group_flush *flush = &group->flush;
+    flush->memtable_revision = group->state.group.revision;
+    flush->durable_index = group->state.group.index;
+    flush->memtable_began_ns = 0;
+    flush->costs.has_reached_small = false;
+    memset(flush->frozen_order, 0, sizeof flush->frozen_order);
+    group->throttle = (struct group_throttle){.rate = 0};
+    node_group_set_stalled(group, false);
+}
+
 void node_group_want_flush(struct node_group *group, raft_index index)
 {
     group->flush.wanted_index = TL_MAX(group->flush.wanted_index, index);
@@ -388,6 +405,12 @@ void node_group_flush(struct node_group *group)
     node->io.flush(node->io.context, &node->flush.job);
 }
 
+struct node_group *node_end_flush(struct node *node)
+{
+    TL_ASSERT(node->flush.group != NULL);
+    return TL_TAKE(&node->flush.group);
+}
+
 void node_group_flushed_in_place(struct node_group *group)
 {
     struct node *node = group->node;
@@ -416,8 +439,26 @@ void node_group_flushed(struct node_group *group, uint64_t began_ns)
     if (node->now_ns >= node->flush.load.busy_until_ns)
         raft_shrink_cache(group->raft, QUIET_CACHE_BYTES);
 
-    /* Measure the free space again, because the flush may have changed it. */
-    node->store.space_read_ns = 0;
+    node_space_changed(node);
     node->metrics.flushes_count++;
     histogram_add(&node->metrics.flush_us, (node->now_ns - began_ns) / 1000);
+}
+
+void node_flush_stop_step(struct node *node)
+{
+    if (!node->is_stopping || node->flush.has_stop_index) return;
+    if (node->requests.clients.count + node->requests.admin.count + node->requests.renewals_count >
+        0)
+        return;
+    TL_ASSERT(node->groups_count > 0);
+    node->flush.has_stop_index = true;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        node->groups[i]->flush.stop_index = node->groups[i]->state.group.index;
+    }
+}
+
+void node_flush_abandon(struct node *node)
+{
+    node->flush.is_abandoned = true;
+    if (node->flush.group != NULL) table_cancel_flush(node->flush.job.table);
 }

@@ -291,8 +291,7 @@ void node_group_load_history(struct node_group *group, enum env_key_kind kind)
     struct history *history =
         kind == ENV_KEY_HISTORY ? group->state.history : group->state.deletions;
     if (kind == ENV_KEY_HISTORY) {
-        group->backfill = (struct group_backfill){.has_ended = false};
-        if (group->node->backfill.awaited == 0) group->node->backfill.check_ns = 0;
+        node_group_restart_backfill(group);
         /* The time of the Compact is not stored, so it may have been just now. */
         if (table_state(group->storage.table)->compacted_revision != 0)
             node_demand_history(group->node, NODE_HISTORY_COMPACT);
@@ -337,10 +336,8 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
     }
     node_group_set_lease_clock(group);
 
-    group->flush.memtable_revision = group->state.group.revision;
-    group->flush.durable_index = group->state.group.index;
-    group->core.applicable = group->state.group.index;
-    group->core.commit = group->state.group.index;
+    node_group_reset_flush(group);
+    node_group_skip_to(group, group->state.group.index);
     group->flush.memtable_permille = (uint32_t)prng_between(&node->prng, 500, 1000);
     return TL_OK;
 }
@@ -382,7 +379,7 @@ static void identify(struct node_group *group, uint64_t joined, uint64_t table_n
     group->replica.id = raft_id_of_replica(group->node->self, joined);
     TL_ASSERT(raft_id_is_same_store(group->replica.id, group->node->self));
     group->storage.table_number = table_number;
-    group->core.deadline_ns = NODE_NEVER;
+    node_group_reset_core(group);
     node_group_reset_digests(group);
 }
 
@@ -467,6 +464,86 @@ enum tl_err node_group_create(struct node_group *group, uint64_t joined, uint64_
     enum tl_err err = open_state(group, out_fault);
     if (err == TL_OK) make_core(group, &info, &conf, entries, 0);
     return err;
+}
+
+/* Creates the reader with which entries are applied. Returns false if the node has failed. */
+static bool create_reader(struct node_group *group)
+{
+    enum tl_err err = kv_table_create(group->storage.views, &group->storage.kv);
+    if (err == TL_OK) return true;
+
+    struct tl_fault fault;
+    tl_fault_set(&fault, group->storage.table_dir, group->id, 0, "no reader: %s", tl_err_text(err));
+    node_fail(group->node, &fault);
+    return false;
+}
+
+void node_group_name_table(struct node_group *group, const char *dir, uint64_t number)
+{
+    text_format(group->storage.table_dir, sizeof group->storage.table_dir, "%s", dir);
+    group->storage.table_number = number;
+}
+
+bool node_group_replace_table(struct node_group *group, struct table *table)
+{
+    node_group_drop_replay(group); /* the pending log reads were for the old table */
+    kv_table_destroy(TL_TAKE(&group->storage.kv));
+    views_install(group->storage.views, table);
+    group->storage.table = table;
+
+    const struct group_state *state = table_state(table);
+    struct history *history = group->state.history;
+    struct history *deletions = group->state.deletions;
+    /* After a repair or defragmentation, the history of watch events in memory usually reaches back
+     * further than the new table's history, and is then kept. The history of a diverged replica may
+     * be wrong. */
+    if (history != NULL && !group->node->digests.is_diverged &&
+        state->revision <= group->state.group.revision &&
+        state->revision >= history_first(history)) {
+        history_rewind(history, state->revision);
+    } else if (history != NULL) {
+        node_group_load_history(group, ENV_KEY_HISTORY);
+    }
+    /* The table keeps as many deletions as the memory does. */
+    if (deletions != NULL) node_group_load_history(group, ENV_KEY_DELETIONS);
+
+    kv_state_deinit(&group->state);
+    kv_state_init(&group->state, state);
+    group->state.history = history;
+    group->state.deletions = deletions;
+    proofs_invalidate(group);
+    node_group_set_lease_clock(group);
+
+    node_group_skip_to(group, state->index);
+    node_group_reset_flush(group);
+    node_group_reset_prefetch(group);
+    node_group_reset_digests(group);
+    return create_reader(group);
+}
+
+bool node_group_use_rebuilt(struct node_group *group, struct table *table, uint64_t began_ns,
+                            bool is_sample)
+{
+    kv_table_destroy(TL_TAKE(&group->storage.kv));
+    views_rebuilt(group->storage.views, table);
+    group->storage.table = table;
+    if (!is_sample) group->throttle.frozen_costs[0] = 0;
+    node_group_flushed(group, began_ns);
+    if (is_sample)
+        flush_costs_record_rebuild(&group->flush.costs, table_data_bytes(table),
+                                   group->node->now_ns - began_ns);
+    return create_reader(group);
+}
+
+void node_group_set_conf(struct node_group *group, struct bytes conf)
+{
+    buf_release(group->apply.conf);
+    group->apply.conf = buf_copy(conf);
+}
+
+void node_group_mute(struct node_group *group)
+{
+    group->replica.is_muted = true;
 }
 
 /* Closes the tables that have been replaced. Their files are deleted at the next startup. */

@@ -33,12 +33,24 @@ void node_group_reset_prefetch(struct node_group *group);
 /* Fails all waiting reads and writes, because this node's state differs from that of the majority
  * of replicas. */
 void node_refuse_requests(struct node *node);
-void node_group_replay_read_done(struct node_group *group, struct node_job *job);
+void node_group_replay_read_done(struct node_group *group, struct node_job *job, bool is_damaged);
 /* Discards the entries that were read from the log to be applied. */
 void node_group_drop_replay(struct node_group *group);
 /* Updates the last time at which this replica was known to be up to date with its leader. The event
  * loop calls this after applying entries. */
 void node_group_update_caught_up(struct node_group *group);
+/* Continues with the log after the table was replaced by one that may be older. */
+void node_group_resume_apply(struct node_group *group);
+void node_group_set_leader(struct node_group *group, raft_id leader);
+/* Records that the leader has sent its commit index. */
+static inline void node_group_hear_leader(struct node_group *group)
+{
+    group->leader.has_sent = true;
+}
+static inline void node_group_reset_apply_budget(struct node_group *group)
+{
+    group->apply.turn_bytes = 0;
+}
 
 /* ---- flush.c ---- */
 /* Records that the entry has just been applied to the active memtable. */
@@ -47,8 +59,9 @@ void node_group_maybe_freeze(struct node_group *group);
 /* Makes the entries up to `index` durable in the table without waiting for a full memtable. */
 void node_group_want_flush(struct node_group *group, raft_index index);
 /* Makes a memtable end at the COMMAND_RELEASE of the checkpoint. The group must have an unused
- * point. The caller zeroes the result when it no longer needs the point. */
+ * point. The caller frees the result. */
 struct flush_point *node_group_want_flush_at(struct node_group *group, uint64_t checkpoint);
+void flush_point_free(struct flush_point *point); /* `point` may be NULL */
 /* Records that the entry that was just applied has ended the hold of this checkpoint. */
 void node_group_released(struct node_group *group, uint64_t checkpoint);
 /* Returns true if the memtable must be frozen before the next entry is applied. */
@@ -59,6 +72,8 @@ bool node_is_flushing(const struct node *node);
 struct node_group *node_next_to_flush(const struct node *node);
 /* Begins to flush the group's oldest frozen memtable in place. */
 void node_group_flush(struct node_group *group);
+/* Frees the flusher after its job has returned, and returns the group of that job. */
+struct node_group *node_end_flush(struct node *node);
 /* Drops the memtable of a successful node_group_flush(), and records the flush. */
 void node_group_flushed_in_place(struct node_group *group);
 /* Records the end of a flush that began at began_ns, after the views have dropped its memtable. */
@@ -73,6 +88,13 @@ bool node_group_is_memtable_full(const struct node_group *group);
 /* Returns how many thousandths of its nearest limit that memtable has used; 1000 or more if it is
  * full. */
 uint64_t node_group_memtable_fill(const struct node_group *group);
+/* Forgets all memtables, because the replica begins with the state of another table. */
+void node_group_reset_flush(struct node_group *group);
+/* Schedules a flush of everything applied so far, once the last request of a stopping node has
+ * ended. The node does not wait for later writes of other nodes. */
+void node_flush_stop_step(struct node *node);
+/* Cancels the running flush in place, and begins no other. */
+void node_flush_abandon(struct node *node);
 
 /* ---- throttle.c ---- */
 /* Records the active memtable, which is about to be frozen. */
@@ -118,5 +140,16 @@ void node_groups_opened(struct node *node, uint32_t count);
 TL_MUST_CHECK enum tl_err node_group_read_entry(struct node *node, raft_group group,
                                                 raft_index index, struct buf **out_entry,
                                                 struct tl_fault *out_fault);
+/* Records the directory and the number of the table that is about to replace the present one. */
+void node_group_name_table(struct node_group *group, const char *dir, uint64_t number);
+/* Makes the replica continue from the state of `table`, which it takes over, and discards its
+ * memtables. No flush of the group may be running. Returns false if the node has failed. */
+TL_MUST_CHECK bool node_group_replace_table(struct node_group *group, struct table *table);
+/* Ends a flush that has built `table`, which the replica takes over. is_sample is true if the
+ * duration shows the speed of flushes. Returns false if the node has failed. */
+TL_MUST_CHECK bool node_group_use_rebuilt(struct node_group *group, struct table *table,
+                                          uint64_t began_ns, bool is_sample);
+void node_group_set_conf(struct node_group *group, struct bytes conf);
+void node_group_mute(struct node_group *group);
 
 #endif

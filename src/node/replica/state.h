@@ -7,6 +7,7 @@
 
 #include "../rules/flush_costs.h"
 #include "../rules/freeze.h"
+#include "../rules/wake.h"
 #include "trilith/node/admin.h"
 #include "trilith/store/view.h"
 
@@ -28,7 +29,24 @@ struct group_storage {
     struct table *table;
     struct views *views;
     struct kv_table *kv;
-    uint64_t defrag_ns; /* when the table is due for a rewrite; 0 unless it is mostly free */
+};
+
+/* The group's leader, as far as this node knows. If this node has no replica of the group, the
+ * leader is taken to be the sender of the group's last status report. */
+struct group_leader {
+    raft_id id; /* the member id of the group's leader, or RAFT_ID_NONE if unknown */
+    uint64_t since_ns;
+    /* true if an append or heartbeat has come from the leader since the last turn of the event
+     * loop */
+    bool has_sent;
+    /* The latest time at which this replica is known to have been up to date: it has applied all
+     * entries committed by then. 0 if it never was. */
+    uint64_t caught_up_ns;
+    /* The time at which the leader announced a commit index that this replica has not applied yet;
+     * 0 if there is no such index. The announced index and its term follow. */
+    uint64_t target_ns;
+    raft_index target_index;
+    raft_term target_term;
 };
 
 /* The progress of applying committed entries (apply.c). */
@@ -39,13 +57,10 @@ struct group_apply {
     uint64_t turn_bytes;
     /* true if committed entries remain, but the limit for one turn of the event loop is reached */
     bool has_more;
-    /* the size of the entries that were appended since the log or the table was last opened,
-     * replaced or truncated, and are not applied yet */
-    uint64_t backlog_bytes;
     struct node_job *replay;       /* the log read whose entries are being applied */
     struct node_job *replay_ahead; /* the next log read, in progress or completed */
     struct node_prefetch prefetch; /* the request for the items that the next entries will read */
-    raft_index prefetched_index;   /* the last entry whose items have been prefetched */
+    wake_from prefetched_index;    /* the last entry whose items have been prefetched */
     uint64_t prefetched_position;  /* the queue_position of kv_prefetch_add() */
 };
 
@@ -74,7 +89,7 @@ struct group_flush {
     bool was_filled;       /* true if the newest one was frozen for its size, small or large */
     raft_index stop_index; /* the index up to which a stopping node flushes before it exits */
     /* the log index up to which entries are flushed to the table as soon as they are applied */
-    raft_index wanted_index;
+    wake_up_to wanted_index;
     struct flush_point points[NODE_BACKUPS_MAX];
     struct flush_costs costs;
 };

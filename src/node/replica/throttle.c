@@ -76,7 +76,7 @@ static uint64_t free_cost(const struct node_group *group, uint32_t frozen_count)
     uint64_t cost = size * (active.cost + sample.cost) / (active.size + sample.size);
 
     uint64_t unapplied =
-        node_write_cost(group->core.commit - group->state.group.index, group->apply.backlog_bytes);
+        node_write_cost(group->core.commit - group->state.group.index, group->log.backlog_bytes);
     return cost - TL_MIN(unapplied, cost);
 }
 

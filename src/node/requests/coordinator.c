@@ -314,8 +314,7 @@ static void begin_attempt(struct coordinator *coordinator)
     struct node *node = coordinator->node;
     uint64_t fence_us = node->attempts.fences_us[home_of(coordinator)->write.group];
     uint64_t start_us = TL_MIN(TL_MAX(node_clock_us(node), fence_us), ATTEMPT_START_LIMIT - 1);
-    coordinator->id =
-        (struct attempt_id){start_us, node->incarnation + ++node->attempts.count}; /* C1 */
+    coordinator->id = (struct attempt_id){start_us, node_next_nonce(node)}; /* C1 */
 
     coordinator->stage = STAGE_PREPARING;
     coordinator->prepared_count = 0;
@@ -744,4 +743,9 @@ void node_recover_attempt(struct node *node, raft_group tablet, const struct att
         coordinator->parts[i].may_have_intent = true;
     (is_intent ? send_resolve : send_finish)(coordinator);
     advance(coordinator);
+}
+
+uint64_t node_next_nonce(struct node *node)
+{
+    return node->incarnation + ++node->attempts.count;
 }

@@ -4,7 +4,7 @@
  * check, the log's base is moved past it, and those peers get a snapshot (Alagappan et al.,
  * "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18). The steps are:
  *
- * 1. A reader reports the entry, and log.damaged_index records it.
+ * 1. A reader reports the entry, and log_check.damaged_index records it.
  * 2. The table is flushed up to the entry. A damaged table is first replaced by a snapshot that
  *    contains the entry (maintenance/repair.c).
  * 3. Log commits delete the entries up to the damaged entry, a bounded number in each commit.
@@ -21,8 +21,8 @@ bool node_group_absorb_log_damage(struct node_group *group, const struct tl_faul
         node_group_is_damaged(group) ? group->core.commit : group->state.group.index;
     if (fault->group != group->id || fault->index == 0 || fault->index > unneeded) return false;
     if (fault->index <= node_group_table_index_min(group)) return true; /* known, or deleted */
-    if (group->log.damaged_index == 0) node->metrics.logs_damaged_count++;
-    group->log.damaged_index = fault->index;
+    if (group->log_check.damaged_index == 0) node->metrics.logs_damaged_count++;
+    group->log_check.damaged_index = fault->index;
     node_log(node, LOG_LEVEL_ERROR, "log_entry_damaged", "group=%u index=%llu reason=\"%s\"",
              group->id, (unsigned long long)fault->index, fault->reason);
     return true;
@@ -36,25 +36,25 @@ static void issue_drop(struct node_group *group)
     batch->log.ops[batch->log.ops_count++] = (struct log_op){
         .group = group->id,
         .deletable = flushed->index,
-        .damaged_index = group->log.damaged_index,
+        .damaged_index = group->log_check.damaged_index,
         .flushed = {.index = flushed->index,
                     .term = flushed->term,
                     .hash = flushed->chain_hash,
                     .time_us = flushed->time_us},
     };
-    group->log.is_dropping = true;
+    group->log_check.is_dropping = true;
     node_issue_batch(group->node, batch);
 }
 
 void node_group_drop_log_damage(struct node_group *group)
 {
     struct node *node = group->node;
-    struct group_log *log = &group->log;
+    struct group_log_check *log = &group->log_check;
     if (log->damaged_index == 0 || log->is_dropping) return;
     if (node->is_failed || group->replica.is_muted) return;
-    if (log->damaged_index <= log->base_index) {
+    if (log->damaged_index <= group->log.base_index) {
         node_log(node, LOG_LEVEL_INFO, "log_repaired", "group=%u first=%llu", group->id,
-                 (unsigned long long)log->base_index + 1);
+                 (unsigned long long)group->log.base_index + 1);
         log->damaged_index = 0;
         if (!node_group_is_checking_log(group)) node_group_check_log(group);
         node->requests.has_new = true;
@@ -64,4 +64,9 @@ void node_group_drop_log_damage(struct node_group *group)
                node->flush.group != group) {
         issue_drop(group);
     }
+}
+
+void node_group_log_dropped(struct node_group *group)
+{
+    group->log_check.is_dropping = false;
 }

@@ -76,7 +76,7 @@ static bool is_own(const struct node *node, const struct node_log_query *query)
 {
     /* A replica is not destroyed while its log is being queried. */
     TL_ASSERT(node_find_group(node, query->group) != NULL);
-    return query == &node_find_group(node, query->group)->log.start_check;
+    return query == &node_find_group(node, query->group)->log_check.query;
 }
 
 static struct node_job *detach_read(struct node_log_query *query)
@@ -454,7 +454,7 @@ static void on_start_checked(struct node_log_query *query, enum tl_err err)
 
 void node_group_check_log(struct node_group *group)
 {
-    struct node_log_query *query = &group->log.start_check;
+    struct node_log_query *query = &group->log_check.query;
     TL_ASSERT(query->state == LOG_QUERY_IDLE);
     query->group = group->id;
     query->kind = NODE_LOG_VERIFY;
@@ -469,7 +469,7 @@ void node_group_check_log(struct node_group *group)
 bool node_group_is_checking_log(const struct node_group *group)
 {
     /* A check continues after a damaged entry is deleted, unless that waits for a repair. */
-    bool is_paused =
-        group->log.damaged_index != 0 && !node_group_is_damaged(group) && !group->replica.is_muted;
-    return is_paused || group->log.start_check.state != LOG_QUERY_IDLE;
+    bool is_paused = group->log_check.damaged_index != 0 && !node_group_is_damaged(group) &&
+                     !group->replica.is_muted;
+    return is_paused || group->log_check.query.state != LOG_QUERY_IDLE;
 }

@@ -421,3 +421,8 @@ void node_reads_close(struct node *node)
         close_list(node, &node->groups[i]->reads.causal);
     }
 }
+
+void node_group_note_fetched(struct node_group *group, raft_index applied)
+{
+    group->reads.fetched_index = TL_MAX(group->reads.fetched_index, applied);
+}

@@ -13,6 +13,8 @@ TL_MUST_CHECK enum tl_err node_coordinate(struct node *node, struct node_write *
 void node_coordinator_cancel(struct node_write *request);
 /* Starts to end the attempt of an intent or a commit record in the tablet. */
 void node_recover_attempt(struct node *node, raft_group tablet, const struct attempt_item *item);
+/* Returns a number for an attempt or a checkpoint that this process has not used yet. */
+uint64_t node_next_nonce(struct node *node);
 
 /* ---- recovery.c ---- */
 /* Deletes a commit record soon, together with others. All writers must have applied its FINISH. */
@@ -54,6 +56,11 @@ TL_MUST_CHECK enum tl_err node_on_forward(struct node *node, raft_id peer, bool 
 TL_MUST_CHECK enum tl_err node_on_forward_reply(struct node *node, raft_id peer,
                                                 struct bytes payload);
 void node_forwards_close(struct node *node);
+/* Returns the number of the next write or read that is sent to a peer. */
+static inline uint64_t node_next_sequence(struct node *node)
+{
+    return ++node->forwards.sequence;
+}
 
 /* ---- log_query.c ---- */
 /* Starts verifying a group's whole log. The previous verification must have finished. */
@@ -76,6 +83,8 @@ TL_MUST_CHECK bool node_group_absorb_log_damage(struct node_group *group,
                                                 const struct tl_fault *fault);
 /* Takes the next step towards deleting a damaged entry. Called before a turn starts a flush. */
 void node_group_drop_log_damage(struct node_group *group);
+/* Records the end of a log commit that has deleted entries up to a damaged one. */
+void node_group_log_dropped(struct node_group *group);
 
 /* ---- read.c ---- */
 /* Returns whether the replica has no leader. A replica that cannot campaign does not forget a
@@ -93,6 +102,8 @@ void node_reads_record_stop(const struct node *node);
 /* Lets the replicas serve reads whose tables are as node_reads_record_stop() has recorded them. */
 void node_reads_resume(struct node *node, const raft_index stopped[NODE_GROUPS_MAX]);
 void node_group_refuse_reads(struct node_group *group, enum tl_err err);
+/* Records that a peer has served a read in place of this replica, at this applied index. */
+void node_group_note_fetched(struct node_group *group, raft_index applied);
 
 /* ---- renewals.c ---- */
 /* Records a TTL that a client uses. Short TTLs limit the waits of all renewals. */
@@ -118,6 +129,10 @@ TL_MUST_CHECK bool node_group_keep_write(struct node_group *group, struct node_w
 /* Returns true if the write must wait because earlier writes of its key, accepted without a quorum,
  * have not been replicated yet. */
 bool node_write_is_held(const struct node *node, const struct node_write *write);
+/* Returns the first entry of the outbox that has not been returned yet, or NULL. */
+struct outbox_entry *node_take_unwritten(struct node *node);
+/* Continues the timestamps of an earlier process, whose outbox must not be empty. */
+void node_tentative_resume(struct node *node);
 
 /* ---- delay.c ---- */
 /* Updates a leader's limits of the rate of writes. Returns true if there may be a limit, so that
@@ -152,6 +167,13 @@ bool tenant_exceeds_share(uint64_t own, uint64_t used, uint64_t limit);
  * wait. */
 uint64_t node_lock_deadline_ns(const struct node *node, uint64_t submitted_ns, uint64_t deadline_ns,
                                uint32_t commits_count);
+/* Ends the writes and reads whose deadlines have passed. */
+void node_expire_requests(struct node *node);
+/* Takes back the request for another pass over the groups, because that pass begins. */
+static inline void node_requests_begin_pass(struct node *node)
+{
+    node->requests.has_new = false;
+}
 
 /* ---- write.c ---- */
 /* Decodes the command of a write that still owns its entry. */
@@ -196,5 +218,9 @@ void node_write_requeue(struct node *node, struct node_write *write);
 /* Acknowledges the writes that were accepted without a quorum and are now durable on the local
  * disk. */
 void node_deliver_kept(struct node *node);
+static inline void node_group_reset_write_budget(struct node_group *group)
+{
+    group->writes.turn_bytes = 0;
+}
 
 #endif

@@ -4,6 +4,7 @@
 #define TL_NODE_REQUESTS_STATE_H
 
 #include "../rules/lease_clock.h"
+#include "../rules/wake.h"
 #include "trilith/base/list.h"
 #include "trilith/node/admin.h"
 
@@ -63,10 +64,6 @@ struct group_writes {
     /* true if writes remain queued, but the limit for one turn of the event loop is reached */
     bool has_more;
     bool awaits_entry; /* true if a queued write must wait until another entry is applied */
-    /* The term in which this leader has proposed to raise the group's data format version
-     * (peers/formats.c). */
-    raft_term marked_term;
-    uint32_t marked_formats;
     struct write_bucket own_bucket;
     struct write_bucket followers_bucket;
     uint64_t starved_until_ns; /* the time until which writes with a TTL count as refused */
@@ -123,13 +120,20 @@ struct node_requests {
     /* the number of waiting lease renewals that count against their own limit, NODE_RENEWALS_MAX,
      * instead of the limit for other requests */
     uint32_t renewals_count;
-    uint64_t check_ns; /* when to next check the requests for timeouts */
+    wake_from check_ns; /* when to next check the requests for timeouts */
     /* true if a request can progress, so the event loop must visit the groups again */
-    bool has_new;
+    wake_flag has_new;
     struct write_list writes_ending;
     struct read_list reads_ending;
     struct node_tenants tenants;
     struct node_renewals renewals;
+};
+
+/* The writes that this node has added to its outbox (tentative.c). */
+struct node_tentative {
+    /* the first queued write not yet given to the log writer, or NULL */
+    struct outbox_entry *unwritten;
+    uint64_t time_us; /* the timestamp of the last of them */
 };
 
 /* The ids of commit records that are collected for one COMMAND_FORGET. */
@@ -188,6 +192,14 @@ struct group_expiry {
     uint64_t record_us;
     /* true if a log entry to expire keys and leases was due, but the leader could not propose it */
     bool is_blocked;
+};
+
+/* The search for damage in the replica's log, and its removal (log_query.c, log_damage.c). */
+struct group_log_check {
+    raft_index damaged_index; /* the last damaged entry that is waiting for its deletion, or 0 */
+    bool is_dropping;         /* true while a log commit deletes entries up to damaged_index */
+    /* the query that checks the whole log for damage, after startup and periodically */
+    struct node_log_query query;
 };
 
 /* Queries that read entries from the Raft log, and the damage that they find

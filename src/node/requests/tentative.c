@@ -92,7 +92,7 @@ uint64_t node_group_alone_ns(const struct node_group *group)
 /* Returns the newest log entry timestamp that this node can have given to a client. */
 static uint64_t newest_time_us(const struct node *node)
 {
-    uint64_t time_us = node->outbox.time_us;
+    uint64_t time_us = node->tentative.time_us;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         time_us = TL_MAX(time_us, node->groups[i]->state.group.time_us);
     }
@@ -196,9 +196,9 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     /* Give the write the smallest timestamp above all that this node has given to clients. With a
      * larger one, this node could wrongly appear to have data that a client has seen on other nodes
      * (see node_is_newest_here()). */
-    entry->time_us = outbox->time_us = newest_time_us(node) + 1;
+    entry->time_us = node->tentative.time_us = newest_time_us(node) + 1;
 
-    if (outbox->unwritten == NULL) outbox->unwritten = entry;
+    if (node->tentative.unwritten == NULL) node->tentative.unwritten = entry;
     write->outbox_number = entry->number;
     write->outbox_time_us = entry->time_us;
     node->metrics.tentative_writes_count++;
@@ -212,4 +212,14 @@ bool node_write_is_held(const struct node *node, const struct node_write *write)
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
     TL_ASSERT(err == TL_OK); /* this node encoded the command itself */
     return outbox_holds(&node->outbox.entries, command.key);
+}
+
+struct outbox_entry *node_take_unwritten(struct node *node)
+{
+    return TL_TAKE(&node->tentative.unwritten);
+}
+
+void node_tentative_resume(struct node *node)
+{
+    node->tentative.time_us = node->outbox.entries.last->time_us;
 }

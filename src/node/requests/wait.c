@@ -131,3 +131,17 @@ void node_end_request(struct node *node, raft_group group, uint16_t tenant, size
     node_load_remove(&node->requests.tenants.loads[tenant], bytes);
     load_check(load, group == 0 ? NODE_ADMIN_REQUESTS_MAX : NODE_REQUESTS_MAX);
 }
+
+void node_expire_requests(struct node *node)
+{
+    TL_ASSERT(!node->is_failed);
+    if (node->now_ns < node->requests.check_ns) return;
+    uint64_t check_ns = NODE_NEVER;
+    for (uint32_t i = 0; i < node->routes_count; i++) {
+        node_group_expire_writes(node->groups[i], &check_ns);
+        node_group_expire_reads(node->groups[i], &check_ns);
+    }
+    node->requests.check_ns = check_ns;
+    node_deliver_writes(node);
+    node_deliver_reads(node);
+}

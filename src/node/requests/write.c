@@ -98,7 +98,7 @@ static void allocate_slot(struct node *node, struct node_write *write)
     uint32_t slot = node->forwards.slots_free[--node->forwards.slots_free_count];
     TL_ASSERT(node->forwards.slots[slot] == NULL);
     node->forwards.slots[slot] = write;
-    write->request_id = ++node->forwards.sequence * NODE_SLOTS_MAX + slot;
+    write->request_id = node_next_sequence(node) * NODE_SLOTS_MAX + slot;
 }
 
 static void free_slot(struct node *node, struct node_write *write)
@@ -634,7 +634,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
 
     write->entry = NULL; /* the Raft core owns the entry now */
     group->writes.turn_bytes += write->entry_bytes;
-    node->store.proposed_bytes += write->entry_bytes;
+    node_count_proposed(node, write->entry_bytes);
     const struct node_write *previous = group->writes.proposed.last;
     TL_ASSERT(index > group->core.commit);
     /* (4) Proposed writes are listed in log order. */
@@ -893,8 +893,7 @@ static void note_intent(struct node_group *group, struct node_write *write)
 static void handle_result(struct node_group *group, struct node_write *write,
                           const struct buf *entry, const struct kv_result *result)
 {
-    moving_average_add(&group->node->health.proposal_ns, group->node->now_ns - write->proposed_ns);
-    group->node->health.proposed_ns = write->proposed_ns;
+    node_note_proposal(group->node, write->proposed_ns);
 
     if (result->status == KV_PREPARED) note_intent(group, write);
     if (result->status == KV_NOT_FOUND && command_type_of(entry_payload(entry)) == COMMAND_FINISH)

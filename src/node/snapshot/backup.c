@@ -76,12 +76,6 @@ static void record_advance(struct node *node, struct node_backup *backup)
     }
 }
 
-static void drop_point(struct node_backup *backup)
-{
-    struct flush_point *point = TL_TAKE(&backup->point);
-    if (point != NULL) *point = (struct flush_point){.checkpoint = 0};
-}
-
 /* ---- the end of a backup ---- */
 
 static void release(struct node *node, struct node_backup *backup)
@@ -105,7 +99,7 @@ static void end(struct node *node, struct node_backup *backup, enum tl_err err, 
              "group=%u reason=\"%s\"", backup->group, reason);
     backup->error = err;
     node_read_cancel(node, &backup->read);
-    drop_point(backup);
+    flush_point_free(TL_TAKE(&backup->point));
     atomic_store(&backup->job.is_canceled, true);
     release(node, backup);
 }
@@ -256,7 +250,7 @@ static void pin(struct node_group *group, struct node_backup *backup)
         return;
     }
 
-    drop_point(backup);
+    flush_point_free(TL_TAKE(&backup->point));
     job->is_begun = true;
     job->is_spooled = false;
     node_long_job_begin(group, &job->whole, NODE_JOB_BACKUP);

@@ -76,7 +76,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     TL_ASSERT(receiving->state == RECEIVING_READY);
     TL_ASSERT(receiving->table != NULL);
     TL_ASSERT(group->snapshot.installing == NULL || group->snapshot.installing == receiving);
-    TL_ASSERT(group->log.install == NULL);
+    TL_ASSERT(group->snapshot.install == NULL);
 
     /* Pauses applying entries and flushing them to the old table. */
     group->snapshot.installing = receiving;
@@ -108,7 +108,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
         receiving->state = RECEIVING_INSTALLING;
         receiving->install = (struct log_install){
             .base = base, .table_number = receiving->job.table_name.number, .conf = conf_bytes};
-        group->log.install = &receiving->install;
+        group->snapshot.install = &receiving->install;
         CRASH_POINT("install-begun");
         return;
     }
@@ -127,62 +127,12 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
 
 /* ---- after the table has been replaced ---- */
 
-static enum tl_err replace_table(struct node_group *group, struct table *table)
-{
-    kv_table_destroy(TL_TAKE(&group->storage.kv));
-    views_install(group->storage.views, table);
-    group->storage.table = table;
-
-    const struct group_state *state = table_state(table);
-    struct history *history = group->state.history;
-    struct history *deletions = group->state.deletions;
-    /* After a repair or defragmentation, the history of watch events in memory usually reaches back
-     * further than the new table's history, and is then kept. The history of a diverged replica may
-     * be wrong. */
-    if (history != NULL && !group->node->digests.is_diverged &&
-        state->revision <= group->state.group.revision &&
-        state->revision >= history_first(history)) {
-        history_rewind(history, state->revision);
-    } else if (history != NULL) {
-        node_group_load_history(group, ENV_KEY_HISTORY);
-    }
-    /* The table keeps as many deletions as the memory does. */
-    if (deletions != NULL) node_group_load_history(group, ENV_KEY_DELETIONS);
-
-    kv_state_deinit(&group->state);
-    kv_state_init(&group->state, state);
-    group->state.history = history;
-    group->state.deletions = deletions;
-    proofs_invalidate(group);
-    node_group_set_lease_clock(group);
-
-    group->flush.memtable_revision = state->revision;
-    group->flush.durable_index = state->index;
-    group->core.applicable = TL_MAX(group->core.applicable, state->index);
-    group->core.commit = TL_MAX(group->core.commit, state->index);
-    group->flush.memtable_began_ns = 0;
-    group->flush.costs.has_reached_small = false;
-    group->rebuild = (struct group_rebuild){.is_needed = false};
-    node_group_set_stalled(group, false);
-    group->throttle = (struct group_throttle){.rate = 0};
-    node_group_reset_prefetch(group);
-    memset(group->flush.frozen_order, 0, sizeof group->flush.frozen_order);
-    node_group_reset_digests(group);
-    return kv_table_create(group->storage.views, &group->storage.kv);
-}
-
 bool node_install_table(struct node_group *group, struct table *table, bool is_stand_in)
 {
     node_group_set_stand_in(group, is_stand_in);
     group->snapshot.closing = is_stand_in ? group->storage.table : NULL;
-    node_group_drop_replay(group); /* the pending log reads were for the old table */
-    enum tl_err err = replace_table(group, table);
-    if (err == TL_OK) return true;
-
-    struct tl_fault fault;
-    tl_fault_set(&fault, group->storage.table_dir, group->id, 0, "no reader: %s", tl_err_text(err));
-    node_fail(group->node, &fault);
-    return false;
+    group->rebuild = (struct group_rebuild){.is_needed = false};
+    return node_group_replace_table(group, table);
 }
 
 static void report_installed(struct node_group *group, const struct node_receiving *receiving,
@@ -221,20 +171,13 @@ void node_install_done(struct node_group *group)
     TL_ASSERT(receiving->state == RECEIVING_INSTALLING);
 
     const struct snapshot_info *info = &receiving->info;
-    bool keeps_log = TL_TAKE(&group->log.install) == NULL;
-    if (!keeps_log) group->log.base_index = info->state.index;
+    bool keeps_log = TL_TAKE(&group->snapshot.install) == NULL;
     raft_index before = group->state.group.index;
 
-    memcpy(group->storage.table_dir, receiving->job.dir, sizeof group->storage.table_dir);
-    group->storage.table_number = receiving->job.table_name.number;
+    node_group_name_table(group, receiving->job.dir, receiving->job.table_name.number);
     if (!node_install_table(group, TL_TAKE(&receiving->table), false)) return;
-    buf_release(group->apply.conf);
-    group->apply.conf = buf_copy(bytes_make(info->conf, info->conf_bytes));
-    if (keeps_log) {
-        /* The new table may be older than the state that the replica had applied. */
-        if (!node_group_is_rewound(group)) raft_applied(group->raft, info->state.index);
-        group->leader.caught_up_ns = 0;
-    }
+    node_group_set_conf(group, bytes_make(info->conf, info->conf_bytes));
+    if (keeps_log) node_group_resume_apply(group);
 
     CRASH_POINT("install-published");
     node_member_wake(node);
@@ -305,7 +248,7 @@ void node_install_retire(struct node *node)
 void node_install_retired(struct node *node, enum tl_err err, const struct tl_fault *fault)
 {
     TL_ASSERT(node->snapshots.retiring.table == NULL);
-    node->store.space_read_ns = 0;
+    node_space_changed(node);
     if (err == TL_OK) return;
     /* A failure to delete the replaced table is only logged, because the next startup retries
      * it. */

@@ -77,6 +77,10 @@ void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
 
 bool node_snapshot_continue(struct node *node, struct node_snapshot_job *job, enum tl_err err)
 {
+    TL_ASSERT(job->is_in_flight);
+    job->is_in_flight = false;
+    if (node->is_failed) return true; /* the job's resources are freed when the node is closed */
+
     if (job->lacks_space && job->kind != SNAPSHOT_JOB_REBUILD)
         node_long_job_abort(node, &job->whole, TL_ERR_NO_SPACE, job->stop_reason);
     if (err != TL_OK) return false;

@@ -206,7 +206,7 @@ static void stored(struct node *node, struct node_receiving *receiving)
     /* A transfer that fails repeatedly at the same point makes no progress. */
     if (receiving->stored > group->snapshot.stored_max) {
         group->snapshot.stored_max = receiving->stored;
-        node->health.copied_ns = node->now_ns;
+        node_note_copying(node);
     }
 
     node_receive_reply(node, receiving, SNAPSHOT_REPLY_NEXT, receiving->stored);

@@ -813,7 +813,7 @@ static void step(struct node *node, struct node_sending *sending)
     }
 }
 
-/* Only this function updates log.keep_from, the first entry that log compaction must keep for
+/* Only this function updates snapshot.keep_from, the first entry that log compaction must keep for
  * snapshots. A value that is stale between two calls is safe for the snapshots that this node
  * sends: they start only in this function, and the first entry that they need never decreases. */
 void node_send_step(struct node *node)
@@ -827,7 +827,7 @@ void node_send_step(struct node *node)
     if (idle != NULL) start_next_transfer(node, idle);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         step_trails(node->groups[i]);
-        node->groups[i]->log.keep_from = keep_from(node->groups[i]);
+        node->groups[i]->snapshot.keep_from = keep_from(node->groups[i]);
     }
 }
 

@@ -11,6 +11,7 @@
  *   install.c   the switch to the received table, and the deletion of the replaced one
  *   delegate.c  a busy leader asks a follower to send a snapshot
  *   copy.c      a replica receives a compact copy of its own table
+ *   rebuild.c   a flush builds a new table, if that is necessary or faster
  *   backup.c    snapshots that clients download
  *   ../rules/send_rate.c   the limit on the send rate
  *
@@ -104,6 +105,10 @@ void node_copy_step(struct node *node, struct node_receiving *receiving);
 /* Records and logs the outcome of a defragmentation. `reason` says why it has failed, or is NULL if
  * it has succeeded. */
 void node_copy_end(struct node *node, const char *reason);
+/* Keeps snapshot.defrag_ns set for as long as most of the table's file is free. */
+void node_copy_schedule(struct node_group *group, bool is_sparse);
+/* Begins a defragmentation. Returns TL_ERR_BUSY or TL_ERR_NO_SPACE if that is impossible now. */
+TL_MUST_CHECK enum tl_err node_copy_begin(struct node_group *group);
 
 /* ---- delegate.c ---- */
 void node_repair_send(struct node *node, raft_id peer, const struct repair_request *request);
@@ -119,8 +124,7 @@ void node_issue_table_switch(struct node_group *group, uint64_t table_number);
 /* Replaces the group's table with the table of a snapshot. It is called after the log has durably
  * recorded the replacement and the Raft core has been notified. */
 void node_install_done(struct node_group *group);
-/* Makes the replica continue from the state of `table`, which it takes over, and discards its
- * memtables. No flush of the group may be running. Returns false if the node has failed. */
+/* Ends a rebuild that waits, and returns the result of node_group_replace_table(). */
 bool node_install_table(struct node_group *group, struct table *table, bool is_stand_in);
 /* Closes and deletes a replaced table that has no readers left. The event loop calls this once per
  * iteration, after views_collect(). */
@@ -133,7 +137,7 @@ void node_install_close(struct node *node);
 void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
                         enum snapshot_job_kind kind);
 /* Records the progress of a job that has returned from its thread. Returns true if only a slice has
- * ended; the job then stays in flight, and its owner is not told. */
+ * ended, so that the job stays in flight, or if the node has failed. The owner is then not told. */
 bool node_snapshot_continue(struct node *node, struct node_snapshot_job *job, enum tl_err err);
 /* Prepares a job that reads the group's table, to create a snapshot or a compact copy. The caller
  * sets job->is_spooled, which selects writing to a temporary file. Returns false if the table
@@ -164,6 +168,22 @@ void node_long_job_abort(struct node *node, struct long_job *job, enum tl_err er
 /* Gives a verdict to the jobs that have to end. It precedes their owners' steps in a turn. */
 void node_long_jobs_step(struct node *node);
 uint64_t node_long_jobs_deadline(const struct node *node);
+
+/* ---- rebuild.c ---- */
+/* Begins to flush the oldest frozen memtable by an optional rebuild, if that is faster and nothing
+ * is in the way. Returns false if the caller has to flush in place. */
+TL_MUST_CHECK bool node_rebuild_if_faster(struct node_group *group);
+/* Begins the rebuild of a table whose flush has failed with TL_ERR_PAGE_FULL, and cancels a rebuild
+ * that is no longer wanted. */
+void node_rebuild_step(struct node *node);
+uint64_t node_rebuild_deadline(const struct node *node);
+/* Returns the largest amount of additional free space for which a rebuild waits, or 0. */
+uint64_t node_rebuild_missing_bytes(const struct node *node);
+void node_rebuild_job_done(struct node *node, enum tl_err err, const struct tl_fault *fault);
+/* Makes the group use its rebuilt table, after the log has durably recorded the switch. */
+void node_rebuild_switched(struct node *node);
+/* Records that a flush in place has failed with TL_ERR_PAGE_FULL. */
+void node_rebuild_demand(struct node_group *group);
 
 /* ---- receive.c ---- */
 TL_MUST_CHECK enum tl_err node_receive_on_chunk(struct node *node, raft_id peer,

@@ -6,6 +6,7 @@
 #include <limits.h>
 
 #include "../rules/send_rate.h"
+#include "../rules/wake.h"
 #include "trilith/node/admin.h"
 #include "trilith/store/file_check.h"
 #include "trilith/store/snapshot.h"
@@ -233,6 +234,14 @@ struct node_backup {
     struct node_chunk_read *waiter;
 };
 
+/* A flush that builds a new table (rebuild.c). */
+struct group_rebuild {
+    bool is_needed;         /* true if LMDB cannot write the oldest frozen memtable in place */
+    uint64_t check_ns;      /* the earliest time of the next attempt */
+    uint64_t table_bytes;   /* the estimated size of the new table; 0 until it is estimated */
+    uint64_t missing_bytes; /* the additional free space for which the rebuild waits */
+};
+
 /* The state of sending and installing this group's snapshots. */
 struct group_snapshot {
     /* The snapshot being installed, or NULL. During an installation nothing is applied, frozen or
@@ -240,8 +249,12 @@ struct group_snapshot {
     struct node_receiving *installing;
     /* the table that a stand-in has replaced, until its last reader has ended; or NULL */
     const struct table *closing;
-    bool is_wanted;    /* true if a peer needs a snapshot from this leader */
-    uint64_t check_ns; /* the time of the next search for a peer that needs a snapshot */
+    wake_flag is_wanted; /* true if a peer needs a snapshot from this leader */
+    uint64_t check_ns;   /* the time of the next search for a peer that needs a snapshot */
+    uint64_t defrag_ns;  /* when the table is due for a rewrite; 0 unless it is mostly free */
+    /* the first log entry that must be kept for a peer that is sent a snapshot, or 0 */
+    raft_index keep_from;
+    struct log_install *install; /* the log operation that switches to a snapshot, or NULL */
     uint32_t trails_count;
     struct snapshot_trail trails[SNAPSHOT_TRAILS_MAX];
     struct snapshot_delegation delegation;
@@ -267,9 +280,6 @@ struct node_snapshots {
     struct node_backup backups[NODE_BACKUPS_MAX * (1u + TABLETS_COUNT)];
     uint32_t backups_count; /* the length of the prefix of `backups` that has ever been used */
     struct node_defrag_status defrag;
-    raft_group rewriting;              /* the group whose rewrite this node announces, or 0 */
-    uint64_t announced_ns;             /* when that rewrite was announced, or has begun */
-    uint64_t defrag_check_ns;          /* when the tables are next checked for free pages */
     struct node_snapshot_job retiring; /* the job that deletes a replaced table */
     struct node_group *rebuilding;     /* the group whose table is being rebuilt, or NULL */
     struct node_snapshot_job rebuild;  /* the job of that rebuild, which owns the new table */

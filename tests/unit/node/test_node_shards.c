@@ -430,8 +430,8 @@ static void expect_kept_logs(const struct node *node)
         const struct node_sending *sending = &node->snapshots.sendings[i];
         if (sending->state == SENDING_IDLE || sending->state == SENDING_RELEASING) continue;
         const struct node_group *group = node_find_group(node, sending->group);
-        cr_assert_gt(group->log.keep_from, 0);
-        cr_assert_leq(group->log.keep_from, sending->keep_from);
+        cr_assert_gt(group->snapshot.keep_from, 0);
+        cr_assert_leq(group->snapshot.keep_from, sending->keep_from);
     }
 }
 

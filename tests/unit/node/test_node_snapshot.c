@@ -800,7 +800,7 @@ Test(node_snapshot, a_transfer_without_progress_ends_and_releases_the_log)
     (void)stall(&scene);
     cluster_pass(scene.cluster, JOB_STALLED_NS);
     cr_assert_str_eq(why_aborted(leader, NODE_JOB_SNAPSHOT), "no progress for 60 s");
-    cr_assert_eq(node_find_group(leader->node, NODE_DATA_GROUP)->log.keep_from, 0);
+    cr_assert_eq(node_find_group(leader->node, NODE_DATA_GROUP)->snapshot.keep_from, 0);
     cluster_destroy(scene.cluster);
 }
 
@@ -816,10 +816,10 @@ Test(node_snapshot, the_log_is_kept_while_a_receiver_catches_up_and_no_longer)
     cluster_heal(scene.cluster);
     cluster_pass(scene.cluster, JOB_STALLED_NS / 2);
     cr_assert_eq(metrics_of(&scene, scene.away)->snapshots_installed_count, 1);
-    cr_assert_gt(group->log.keep_from, 0);
+    cr_assert_gt(group->snapshot.keep_from, 0);
     cluster_pass(scene.cluster, JOB_STALLED_NS);
     cr_assert_str_eq(why_aborted(leader, NODE_JOB_CATCH_UP), "no progress for 60 s");
-    cr_assert_eq(group->log.keep_from, 0);
+    cr_assert_eq(group->snapshot.keep_from, 0);
     cluster_destroy(scene.cluster);
 }
 

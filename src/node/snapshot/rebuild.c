@@ -19,7 +19,7 @@
  * A snapshot or a defrag also creates the group's next table, so neither runs beside a rebuild.
  */
 
-#include "maintenance.h"
+#include "snapshot.h"
 
 #include <stdatomic.h>
 
@@ -216,7 +216,7 @@ void node_rebuild_job_done(struct node *node, enum tl_err err, const struct tl_f
     struct node_snapshot_job *job = &node->snapshots.rebuild;
     struct node_group *group = node->snapshots.rebuilding;
     table_reader_destroy(TL_TAKE(&job->reader));
-    node->store.space_read_ns = 0;
+    node_space_changed(node);
 
     if (job->table == NULL) {
         node_rebuild_yield(group); /* so that the next attempt is a flush in place */
@@ -235,40 +235,25 @@ void node_rebuild_switched(struct node *node)
 {
     struct node_snapshot_job *job = &node->snapshots.rebuild;
     struct node_group *group = TL_TAKE(&node->snapshots.rebuilding);
-    struct group_storage *storage = &group->storage;
     CRASH_POINT("rebuild-after-switch");
 
-    storage->table = TL_TAKE(&job->table);
-    storage->table_number = job->table_name.number;
-    memcpy(storage->table_dir, job->dir, sizeof storage->table_dir);
+    node_group_name_table(group, job->dir, job->table_name.number);
     group->rebuild = (struct group_rebuild){.is_needed = false};
     /* Damage that was found during the switch may have been copied. */
     node_group_copy_marker(group);
 
-    /* Applying entries needs a reader of the new table. */
-    kv_table_destroy(TL_TAKE(&storage->kv));
-    views_rebuilt(storage->views, storage->table);
     /* A needed rebuild may have waited, and so says nothing about the speed of flushes. */
-    if (!job->is_optional) group->throttle.frozen_costs[0] = 0;
-    node_group_flushed(group, job->began_ns);
-    enum tl_err err = kv_table_create(storage->views, &storage->kv);
-    if (err != TL_OK) {
-        struct tl_fault fault;
-        tl_fault_set(&fault, storage->table_dir, group->id, 0, "no reader: %s", tl_err_text(err));
-        node_fail(node, &fault);
+    if (!node_group_use_rebuilt(group, TL_TAKE(&job->table), job->began_ns, job->is_optional))
         return;
-    }
 
     if (job->is_optional) {
-        flush_costs_record_rebuild(&group->flush.costs, table_data_bytes(storage->table),
-                                   node->now_ns - job->began_ns);
         node->metrics.optional_rebuilds_count++;
         return;
     }
     node->metrics.tables_rebuilt_count++;
     node_log(node, LOG_LEVEL_INFO, "table_rebuilt", "group=%u index=%llu bytes=%llu ms=%llu",
              group->id, (unsigned long long)group->flush.durable_index,
-             (unsigned long long)table_file_bytes(storage->table),
+             (unsigned long long)table_file_bytes(group->storage.table),
              (unsigned long long)((node->now_ns - job->began_ns) / 1000000));
 }
 
@@ -299,4 +284,9 @@ uint64_t node_rebuild_deadline(const struct node *node)
         if (is_needed(group)) deadline_ns = TL_MIN(deadline_ns, group->rebuild.check_ns);
     }
     return deadline_ns;
+}
+
+void node_rebuild_demand(struct node_group *group)
+{
+    group->rebuild = (struct group_rebuild){.is_needed = true, .check_ns = group->node->now_ns};
 }
