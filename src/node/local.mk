@@ -41,6 +41,7 @@ libnode_a_SOURCES += \
     src/node/host/archives.c \
     src/node/host/condition.c src/node/host/condition.h \
     src/node/host/core.c \
+    src/node/host/free_space.c \
     src/node/host/history_demand.c \
     src/node/host/host.c src/node/host/host.h \
     src/node/host/log_batch.c \

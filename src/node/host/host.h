@@ -139,6 +139,8 @@ void node_free_job(struct node *node, struct node_job *job);
 void node_member_wake(struct node *node);
 void node_member_wake_in(struct node *node, uint64_t delay_ns);
 void node_changes_wake(struct node *node);
+
+/* ---- free_space.c ---- */
 /* Returns the free space of the data directory's file system. */
 uint64_t node_free_bytes(const struct node *node);
 /* Returns the amount of free space that new data never uses. */

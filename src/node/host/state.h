@@ -153,7 +153,7 @@ struct node_patience {
     uint64_t until_ns;   /* the time until which the node is patient; 0 if it has never been */
 };
 
-/* This node's data directory, its Raft log store, and its free disk space (host/host.c). */
+/* This node's data directory, its Raft log store, and its free disk space (host/free_space.c). */
 struct node_store {
     struct store_id id;
     struct data_dir *data_dir;

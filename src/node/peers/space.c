@@ -5,9 +5,10 @@
  * start and serve reads.
  *
  * All limits apply to the space that remains if every accepted write makes the files grow. Each
- * node subtracts its unflushed writes from the free space that it reports (host/host.c), and the
- * leader subtracts the writes that a report may not include yet. The free pages of a table never
- * add to that space, because a write may be unable to use them. They only select a lower limit:
+ * node subtracts its unflushed writes from the free space that it reports (host/free_space.c), and
+ * the leader subtracts the writes that a report may not include yet. The free pages of a table
+ * never add to that space, because a write may be unable to use them. They only select a lower
+ * limit:
  *
  *                  limit                     if the table's free pages make up the difference
  *   large writes   options.free_bytes_min    twice the last reserve
@@ -19,7 +20,7 @@
  * that limit the idempotency records stop growing too, because a deletion may add a record.
  *
  * So new data leaves the last reserve, and deletions do not use it up: the pages that they copy
- * become free pages, and the log and the history stop growing (host/host.c, replica/flush.c).
+ * become free pages, and the log and the history stop growing (host/free_space.c, replica/flush.c).
  * New data is also refused if a table or the log has reached its size limit.
  *
  * These limits must be met by the leader and by a quorum, because too few voters would otherwise be
