@@ -60,13 +60,6 @@ static void replica_job_check(const struct node_replica_job *replica_job)
     }
 }
 
-static void issue(struct node *node, const struct log_op *op)
-{
-    struct node_batch *batch = node_take_batch(node);
-    batch->log.ops[batch->log.ops_count++] = *op;
-    node_issue_batch(node, batch);
-}
-
 /* ---- creation ---- */
 
 static void begin_creating(struct node_group *group, uint64_t joined)
@@ -79,12 +72,7 @@ static void begin_creating(struct node_group *group, uint64_t joined)
     replica_job->state = REPLICA_JOB_OPENING;
     replica_job->group = group;
     replica_job->joined = joined;
-    replica_job->job.group = group->id;
-    replica_job->job.data_dir = node->store.data_dir;
-    replica_job->job.map_bytes = node->options.table_map_bytes;
-    replica_job->job.map_headroom_bytes = node->options.map_headroom_bytes;
-    replica_job->job.table_name =
-        (struct data_dir_table){.group = group->id, .number = group->storage.table_number + 1};
+    node_snapshot_prepare_table(group, &replica_job->job);
     node_snapshot_give(node, &replica_job->job, SNAPSHOT_JOB_OPEN);
 }
 
@@ -111,7 +99,7 @@ static void table_made(struct node *node, enum tl_err err, const struct tl_fault
         .joined = replica_job->joined,
         .table_number = replica_job->job.table_name.number,
     };
-    issue(node, &op);
+    node_issue_op(node, &op);
 }
 
 static void created(struct node *node)
@@ -220,7 +208,7 @@ static void begin_destroying(struct node_group *group)
         .replica = LOG_REPLICA_DESTROYED,
         .joined = replica_job->joined,
     };
-    issue(node, &op);
+    node_issue_op(node, &op);
 }
 
 static void destroyed(struct node *node)

@@ -212,6 +212,7 @@ void node_group_move_base(struct node_group *group, const struct log_op *op);
 /* ---- log_batch.c ---- */
 struct node_batch *node_take_batch(struct node *node);
 void node_issue_batch(struct node *node, struct node_batch *batch);
+void node_issue_op(struct node *node, const struct log_op *op); /* a batch of only this op */
 /* Returns when the batch was issued, plus the pauses of the process since then, which are no sign
  * of a slow disk. */
 uint64_t node_batch_began_ns(const struct node *node, const struct node_batch *batch);

@@ -155,3 +155,10 @@ void node_free_batch(struct node *node, struct node_batch *batch)
     batch->next = node->commits.free;
     node->commits.free = batch;
 }
+
+void node_issue_op(struct node *node, const struct log_op *op)
+{
+    struct node_batch *batch = node_take_batch(node);
+    batch->log.ops[batch->log.ops_count++] = *op;
+    node_issue_batch(node, batch);
+}

@@ -58,9 +58,7 @@ static void write_changes(struct node *node)
     outbox->change = (struct outbox_op){.removed = 0};
     outbox->has_change = false;
     outbox->is_writing = true;
-    struct node_batch *batch = node_take_batch(node);
-    batch->log.ops[batch->log.ops_count++] = (struct log_op){.outbox = &outbox->op};
-    node_issue_batch(node, batch);
+    node_issue_op(node, &(struct log_op){.outbox = &outbox->op});
 }
 
 void node_outbox_written(struct node *node)

@@ -32,8 +32,7 @@ static void issue_drop(struct node_group *group)
 {
     const struct group_state *flushed = table_state(group->storage.table);
     TL_ASSERT(flushed->index == group->flush.durable_index);
-    struct node_batch *batch = node_take_batch(group->node);
-    batch->log.ops[batch->log.ops_count++] = (struct log_op){
+    const struct log_op op = {
         .group = group->id,
         .deletable = flushed->index,
         .damaged_index = group->log_check.damaged_index,
@@ -43,7 +42,7 @@ static void issue_drop(struct node_group *group)
                     .time_us = flushed->time_us},
     };
     group->log_check.is_dropping = true;
-    node_issue_batch(group->node, batch);
+    node_issue_op(group->node, &op);
 }
 
 void node_group_drop_log_damage(struct node_group *group)

@@ -39,13 +39,12 @@ static bool may_lose_entries(const struct node_group *group)
 
 void node_issue_table_switch(struct node_group *group, uint64_t table_number)
 {
-    struct node_batch *batch = node_take_batch(group->node);
-    batch->log.ops[batch->log.ops_count++] = (struct log_op){
+    const struct log_op op = {
         .group = group->id,
         .replica = LOG_REPLICA_NEW_TABLE,
         .table_number = table_number,
     };
-    node_issue_batch(group->node, batch);
+    node_issue_op(group->node, &op);
 }
 
 /* Starts replacing the group's LMDB table with a snapshot whose last entry this replica already
