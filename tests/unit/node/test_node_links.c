@@ -1,6 +1,7 @@
 /* Tests of how a node sends and receives messages over slow links. */
 
 #include "node_cluster.h"
+#include "src/node/host/host.h"
 #include "tests/lib/unit.h"
 
 TestSuite(node_links, .timeout = 600);
@@ -101,8 +102,15 @@ Test(node_links, frame_that_is_arriving_from_another_node_is_none)
 Test(node_links, frame_that_is_arriving_before_bootstrap_means_nothing)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
-    site_start(&cluster->sites[0]);
-    node_on_partial_frame(cluster->sites[0].node, 12345);
-    cluster_pass(cluster, CLUSTER_S);
+    struct site *site = &cluster->sites[0];
+    site_start(site);
+    pass_with_partials(cluster, site, 12345);
+    cr_assert_null(node_member(site->node, 12345), "the sender has become a member");
+    cr_assert_null(node_find_group(site->node, 0), "the node has formed a cluster alone");
+    cr_assert_eq(site->failures_count, 0);
+
+    for (uint32_t i = 1; i < CLUSTER_NODES; i++) site_start(&cluster->sites[i]);
+    cluster_await_leader(cluster);
+    cr_assert_eq(site_put(site, "a", "1", NULL), TL_OK);
     cluster_destroy(cluster);
 }

@@ -231,6 +231,7 @@ Test(prefetch, damaged_pages_end_a_search)
     tree.map = copy;
     struct prng prng;
     prng_init(&prng, 1);
+    uint32_t misnumbered_count = 0;
     for (uint32_t round = 0; round < 20000; round++) {
         struct lmdb_search search = {.tree = &tree,
                                      .key = key_of((uint32_t)prng_below(&prng, 2 * ROWS_COUNT)),
@@ -239,6 +240,7 @@ Test(prefetch, damaged_pages_end_a_search)
                                      .items_count = 300,
                                      .value_bytes_max = SIZE_MAX};
         lmdb_tree_prefetch(&search, 1);
+        cr_assert_geq(search.path.depth, 3, "round %u", round);
         size_t at = (size_t)(search.path.pages[prng_below(&prng, search.path.depth)] - copy);
         uint8_t *page = copy + at;
         uint8_t *saved = memcpy(malloc(tree.page_bytes), page, tree.page_bytes);
@@ -247,8 +249,14 @@ Test(prefetch, damaged_pages_end_a_search)
             page[prng_below(&prng, span)] = (uint8_t)prng_below(&prng, 256);
         }
         lmdb_tree_prefetch(&search, 1);
+
+        /* A page begins with its own number. Another number ends the search without a path. */
+        bool is_misnumbered = memcmp(page, saved, sizeof(uint64_t)) != 0;
+        misnumbered_count += is_misnumbered;
+        if (is_misnumbered) cr_assert_eq(search.path.depth, 0, "round %u", round);
         memcpy(page, saved, tree.page_bytes);
         free(saved);
     }
+    cr_assert_gt(misnumbered_count, 1000);
     free(copy);
 }
