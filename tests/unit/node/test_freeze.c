@@ -6,6 +6,7 @@
 #define S UINT64_C(1000000000)
 #define KIB UINT64_C(1024)
 #define MIB (1024 * KIB)
+#define LATER (9999 * S)
 #define NEVER UINT64_MAX
 
 /* Each memtable begins at the time 0. A limit or a scale that a case leaves 0 has the value that
@@ -40,47 +41,47 @@ Test(freeze, reasons)
 {
     static const struct {
         const char *name;
-        enum freeze_reason reason;
         uint64_t now_ns;
         struct memtable_facts facts;
         bool is_large;
+        enum freeze_reason reason;
     } cases[] = {
-        {"young", FREEZE_NONE, 5 * S - 1, {0}, false},
-        {"old", FREEZE_AGED, 5 * S, {0}, false},
-        {"old, behind a flush", FREEZE_NONE, 9999 * S, {.frozen_count = 1}, false},
-        {"small", FREEZE_SMALL, 0, {SMALL}, false},
-        {"small, may grow", FREEZE_NONE, 0, {SMALL}, true},
-        {"small, behind a flush", FREEZE_NONE, 0, {SMALL, .frozen_count = 1}, false},
-        {"almost full", FREEZE_NONE, 0, {SMALL, .bytes = 32 * MIB - 1}, true},
-        {"full", FREEZE_FULL, 0, {FULL}, true},
-        {"full, behind a flush", FREEZE_FULL, 0, {FULL, .frozen_count = 1}, false},
-        {"full, behind two", FREEZE_NONE, 0, {FULL, .frozen_count = 2}, false},
-        {"full and old", FREEZE_FULL, 5 * S, {FULL}, true},
-        {"wanted and full", FREEZE_WANTED, 0, {FULL, .is_wanted = true}, false},
-        {"wanted, behind one", FREEZE_WANTED, 0, {.is_wanted = true, .frozen_count = 1}, false},
-        {"wanted, behind two", FREEZE_NONE, 0, {.is_wanted = true, .frozen_count = 2}, false},
+        {"young", 5 * S - 1, {0}, false, FREEZE_NONE},
+        {"old", 5 * S, {0}, false, FREEZE_AGED},
+        {"old, behind a flush", LATER, {.frozen_count = 1}, false, FREEZE_NONE},
+        {"small", 0, {SMALL}, false, FREEZE_SMALL},
+        {"small, may grow", 0, {SMALL}, true, FREEZE_NONE},
+        {"small, behind a flush", 0, {SMALL, .frozen_count = 1}, false, FREEZE_NONE},
+        {"almost full", 0, {SMALL, .bytes = 32 * MIB - 1}, true, FREEZE_NONE},
+        {"full", 0, {FULL}, true, FREEZE_FULL},
+        {"full, behind a flush", 0, {FULL, .frozen_count = 1}, false, FREEZE_FULL},
+        {"full, behind two", 0, {FULL, .frozen_count = 2}, false, FREEZE_NONE},
+        {"full and old", 5 * S, {FULL}, true, FREEZE_FULL},
+        {"wanted and full", 0, {FULL, .is_wanted = true}, false, FREEZE_WANTED},
+        {"wanted, behind one", 0, {.is_wanted = true, .frozen_count = 1}, false, FREEZE_WANTED},
+        {"wanted, behind two", 0, {.is_wanted = true, .frozen_count = 2}, false, FREEZE_NONE},
         {"backup, behind two",
-         FREEZE_CHECKPOINT,
          0,
          {.is_at_checkpoint = true, .frozen_count = 2},
-         false},
+         false,
+         FREEZE_CHECKPOINT},
         {"backup, behind three",
-         FREEZE_NONE,
          0,
          {.is_at_checkpoint = true, .frozen_count = 3},
-         false},
-        {"stopping", FREEZE_STOPPING, 0, {.is_stopping = true, .frozen_count = 1}, false},
-        {"stopping, behind two", FREEZE_NONE, 0, {.is_stopping = true, .frozen_count = 2}, false},
-        {"damaged and old", FREEZE_NONE, 9999 * S, {SMALL, .is_damaged = true}, false},
-        {"damaged and wanted", FREEZE_NONE, 0, {.is_damaged = true, .is_wanted = true}, false},
-        {"damaged, backup", FREEZE_NONE, 0, {.is_damaged = true, .is_at_checkpoint = true}, false},
-        {"damaged, stopping", FREEZE_NONE, 0, {.is_damaged = true, .is_stopping = true}, false},
-        {"damaged and full", FREEZE_FULL, 0, {FULL, .is_damaged = true}, false},
+         false,
+         FREEZE_NONE},
+        {"stopping", 0, {.is_stopping = true, .frozen_count = 1}, false, FREEZE_STOPPING},
+        {"stopping, behind two", 0, {.is_stopping = true, .frozen_count = 2}, false, FREEZE_NONE},
+        {"damaged and old", LATER, {SMALL, .is_damaged = true}, false, FREEZE_NONE},
+        {"damaged and wanted", 0, {.is_damaged = true, .is_wanted = true}, false, FREEZE_NONE},
+        {"damaged, backup", 0, {.is_damaged = true, .is_at_checkpoint = true}, false, FREEZE_NONE},
+        {"damaged, stopping", 0, {.is_damaged = true, .is_stopping = true}, false, FREEZE_NONE},
+        {"damaged and full", 0, {FULL, .is_damaged = true}, false, FREEZE_FULL},
         {"damaged, behind two",
-         FREEZE_NONE,
          0,
          {FULL, .is_damaged = true, .frozen_count = 2},
-         false},
+         false,
+         FREEZE_NONE},
     };
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         struct inputs in =
@@ -90,8 +91,6 @@ Test(freeze, reasons)
                      cases[i].reason, "%s", cases[i].name);
     }
 }
-
-#define BUSY .busy_until_ns = 9999 * S
 
 Test(freeze, ages)
 {
@@ -105,20 +104,20 @@ Test(freeze, ages)
         {"changes", 5 * S, 0, {.permille = 600}, {.is_sharded = false}},
         {"a later beginning", 7 * S, 2 * S, {.began_ns = 2 * S}, {.is_sharded = false}},
         {"a tablet", 3 * S, 0, {.permille = 600}, {.is_sharded = true}},
-        {"renewals", 60 * S, 0, {.content = MEMTABLE_RENEWALS}, {BUSY}},
-        {"ticks", 3600 * S, 0, {.content = MEMTABLE_TICKS}, {BUSY}},
+        {"renewals", 60 * S, 0, {.content = MEMTABLE_RENEWALS}, {.busy_until_ns = LATER}},
+        {"ticks", 3600 * S, 0, {.content = MEMTABLE_TICKS}, {.busy_until_ns = LATER}},
         {"leaving and young", 5 * S, 0, {.is_leaving = true}, {.is_sharded = false}},
         {"leaving and old", 60 * S, 5 * S, {.is_leaving = true}, {.is_sharded = false}},
-        {"busy", 30 * S, 0, {0}, {BUSY}},
+        {"busy", 30 * S, 0, {0}, {.busy_until_ns = LATER}},
         {"busy for a while", 8 * S, 0, {0}, {.busy_until_ns = 8 * S}},
-        {"busy, ample memory", 120 * S, 0, {0}, {BUSY, .full.bytes = 128 * MIB}},
+        {"busy, ample memory", 120 * S, 0, {0}, {.busy_until_ns = LATER, .full.bytes = 128 * MIB}},
         {"busy, a long log",
          30 * S,
          0,
          {.entries_bytes = 64 * MIB},
-         {BUSY, .full.bytes = 128 * MIB, .busy_groups_count = 2}},
-        {"behind a flush", NEVER, 0, {.frozen_count = 1}, {BUSY}},
-        {"damaged", NEVER, 0, {.is_damaged = true}, {BUSY}},
+         {.busy_until_ns = LATER, .full.bytes = 128 * MIB, .busy_groups_count = 2}},
+        {"behind a flush", NEVER, 0, {.frozen_count = 1}, {.busy_until_ns = LATER}},
+        {"damaged", NEVER, 0, {.is_damaged = true}, {.busy_until_ns = LATER}},
     };
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         struct inputs in = complete(cases[i].facts, cases[i].limits);
