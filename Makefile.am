@@ -37,6 +37,7 @@ EXTRA_DIST += tests/fuzz/corpus tests/fuzz/fuzz_api.c tests/fuzz/fuzz_backup.c t
     tests/fuzz/guarded_pool.c tests/fuzz/programs.mk tests/fuzz/run.py tests/fuzz/zero_hash.c
 EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/runner tests/sim/coverage.min \
     tests/sim/coverage.py tests/unit/no_criterion.sh
+EXTRA_DIST += tests/lint/owners.py
 EXTRA_DIST += tests/lint/analyze.sh tests/lint/shellcheck.sh tests/lint/words.sh
 dist-hook:
 	find $(distdir) -name __pycache__ -prune -exec rm -rf {} +

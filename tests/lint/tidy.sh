@@ -1,7 +1,7 @@
 #!/bin/sh
 # tidy.sh - the rules of the code base that a machine can check. Run by `make check`.
 #
-# Checks: layering of includes, calls into higher folders, sizes of folders, files, functions and lines, banned
+# Checks: layering of includes, calls into higher folders, owners of state, sizes of folders, files, functions and lines, banned
 # calls, nonstandard terms, head comment and thread line of headers, unfinished marks, skipped tests,
 # commented-out assertions, includes of Criterion, imports of system tests, and crash points that are not counted or documented.
 set -eu
@@ -129,6 +129,7 @@ errors=$(
         END { file_end() }
     ' $sources
     srcdir=. tests/lint/words.sh
+    tests/lint/owners.py 2>&1 || true
     # System tests must not import each other; shared code belongs in tests/system/lib.
     grep -nE '^ *(from|import) +([a-z_]+\.)?test_' tests/system/*/*.py bench/*.py |
         sed 's/: */: /2; s/: /: an import of a test: /'
