@@ -126,24 +126,11 @@ static struct memtable_limits measure_limits(const struct node_group *group)
     return limits_of(group->node);
 }
 
-static enum freeze_reason decide(const struct node_group *group, struct memtable_facts *facts,
-                                 const struct memtable_limits *limits, uint64_t *out_due_ns)
-{
-    /* This runs for each entry, so the placement is searched only if the result matters. */
-    uint64_t now_ns = group->node->now_ns;
-    facts->is_leaving = freeze_is_old(facts, limits, now_ns) && node_group_is_leaving(group);
-    return freeze_decide(facts, limits, now_ns, out_due_ns);
-}
-
 uint64_t node_group_freeze_deadline(const struct node_group *group)
 {
     if (group->flush.memtable_began_ns == 0 || !node_group_is_table_usable(group))
         return NODE_NEVER;
-    struct memtable_facts facts = facts_of(group);
-    const struct memtable_limits limits = limits_of(group->node);
-    uint64_t due_ns = NODE_NEVER;
-    decide(group, &facts, &limits, &due_ns);
-    return due_ns;
+    return group->flush.due_ns;
 }
 
 uint64_t node_group_memtable_fill(const struct node_group *group)
@@ -321,17 +308,18 @@ void node_group_maybe_freeze(struct node_group *group)
     if (!node_group_may_apply(group) || !has_memtable(group)) return;
     struct memtable_facts facts = facts_of(group);
     const struct memtable_limits limits = measure_limits(group);
+    uint64_t now_ns = group->node->now_ns;
 
     /* The time until the small size measures the load, even if the memtable then grows further. */
     if (!facts.has_reached_small &&
         freeze_fill(&facts, &limits, freeze_small_size(&limits)) >= 1000) {
-        flush_costs_record_small(&group->flush.costs, facts.pages,
-                                 group->node->now_ns - facts.began_ns);
+        flush_costs_record_small(&group->flush.costs, facts.pages, now_ns - facts.began_ns);
         facts.has_reached_small = true;
     }
 
-    uint64_t due_ns = NODE_NEVER;
-    if (decide(group, &facts, &limits, &due_ns) != FREEZE_NONE)
+    /* This runs for each entry, so the placement is searched only if the result matters. */
+    facts.is_leaving = freeze_is_old(&facts, &limits, now_ns) && node_group_is_leaving(group);
+    if (freeze_decide(&facts, &limits, now_ns, &group->flush.due_ns) != FREEZE_NONE)
         freeze(group, freeze_decide_size(&facts, &limits) != FREEZE_NONE);
 }
 

@@ -81,6 +81,7 @@ void node_group_flushed(struct node_group *group, uint64_t began_ns);
 /* Divides the node's memory limit for memtables (rows not yet flushed to disk) among the groups
  * that are being written to. The event loop calls this once per iteration. */
 void node_share_memtables(struct node *node);
+/* Returns when node_group_maybe_freeze(), which each turn calls, has to be called again. */
 uint64_t node_group_freeze_deadline(const struct node_group *group);
 /* Returns true if the memtable that receives the group's writes has reached one of its size
  * limits. */

@@ -82,6 +82,7 @@ struct group_flush {
     uint64_t memtable_revision;      /* the group's revision when the active memtable was begun */
     /* when the active memtable got its first entry of that content; 0 if it is empty */
     uint64_t memtable_began_ns;
+    uint64_t due_ns; /* when it is frozen for its age, according to the last decision */
     /* The node-wide sequence numbers of the frozen memtables, oldest first. The memtable with the
      * node's lowest number is flushed next. */
     uint64_t frozen_order[VIEW_FROZEN_MAX];
