@@ -243,8 +243,8 @@ void node_rebuild_switched(struct node *node)
     node_group_copy_marker(group);
 
     /* A needed rebuild may have waited, and so says nothing about the speed of flushes. */
-    if (!node_group_use_rebuilt(group, TL_TAKE(&job->table), job->began_ns, job->is_optional))
-        return;
+    struct table *table = TL_TAKE(&job->table);
+    if (!node_group_use_rebuilt(group, table, job->began_ns, job->is_optional)) return;
 
     if (job->is_optional) {
         node->metrics.optional_rebuilds_count++;
@@ -253,7 +253,7 @@ void node_rebuild_switched(struct node *node)
     node->metrics.tables_rebuilt_count++;
     node_log(node, LOG_LEVEL_INFO, "table_rebuilt", "group=%u index=%llu bytes=%llu ms=%llu",
              group->id, (unsigned long long)group->flush.durable_index,
-             (unsigned long long)table_file_bytes(group->storage.table),
+             (unsigned long long)table_file_bytes(table),
              (unsigned long long)((node->now_ns - job->began_ns) / 1000000));
 }
 
