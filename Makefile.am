@@ -35,9 +35,9 @@ EXTRA_DIST += clients/python/README.md clients/python/pyproject.toml clients/pyt
 EXTRA_DIST += tests/fuzz/corpus tests/fuzz/fuzz_api.c tests/fuzz/fuzz_backup.c tests/fuzz/fuzz_client.c \
     tests/fuzz/fake_server.c tests/fuzz/fake_server.h tests/fuzz/fuzz_connection.c tests/fuzz/guarded_parser.c \
     tests/fuzz/guarded_pool.c tests/fuzz/programs.mk tests/fuzz/run.py tests/fuzz/zero_hash.c
+EXTRA_DIST += tests/lint/owners.py
 EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/runner tests/sim/coverage.min \
     tests/sim/coverage.py tests/unit/no_criterion.sh
-EXTRA_DIST += tests/lint/owners.py
 EXTRA_DIST += tests/lint/analyze.sh tests/lint/shellcheck.sh tests/lint/words.sh
 dist-hook:
 	find $(distdir) -name __pycache__ -prune -exec rm -rf {} +
