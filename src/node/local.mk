@@ -39,7 +39,9 @@ libnode_a_SOURCES += \
 
 libnode_a_SOURCES += \
     src/node/host/archives.c \
+    src/node/host/condition.c src/node/host/condition.h \
     src/node/host/core.c \
+    src/node/host/free_space.c \
     src/node/host/history_demand.c \
     src/node/host/host.c src/node/host/host.h \
     src/node/host/log_batch.c \
@@ -57,7 +59,6 @@ libnode_a_SOURCES += \
 libnode_a_SOURCES += \
     src/node/maintenance/defrag.c \
     src/node/maintenance/maintenance.h \
-    src/node/maintenance/rebuild.c \
     src/node/maintenance/recheck.c \
     src/node/maintenance/repair.c \
     src/node/maintenance/scrub.c \
@@ -107,11 +108,13 @@ libnode_a_SOURCES += \
 
 libnode_a_SOURCES += \
     src/node/rules/flush_costs.c src/node/rules/flush_costs.h \
+    src/node/rules/freeze.c src/node/rules/freeze.h \
     src/node/rules/health.c src/node/rules/health.h \
     src/node/rules/interval_tree.c src/node/rules/interval_tree.h \
     src/node/rules/lease_clock.c src/node/rules/lease_clock.h \
     src/node/rules/log_time.c src/node/rules/log_time.h \
-    src/node/rules/send_rate.c src/node/rules/send_rate.h
+    src/node/rules/send_rate.c src/node/rules/send_rate.h \
+    src/node/rules/wake.h
 
 libnode_a_SOURCES += \
     src/node/snapshot/backup.c \
@@ -120,6 +123,7 @@ libnode_a_SOURCES += \
     src/node/snapshot/install.c \
     src/node/snapshot/job.c \
     src/node/snapshot/long_job.c \
+    src/node/snapshot/rebuild.c \
     src/node/snapshot/receive.c \
     src/node/snapshot/send.c \
     src/node/snapshot/snapshot.h \

@@ -1,16 +1,8 @@
-/* host.c - helpers for all of src/node: time, logging, failures, groups, peers, jobs, free
- * space. */
+/* host.c - helpers for all of src/node: time, logging, failures, groups, peers, jobs. */
 
 #include "host.h"
 
 #include <stdlib.h>
-
-/* How long a measurement of the free disk space is reused, unless the node writes much. */
-#define NODE_SPACE_AGE_NS 1000000000ull
-/* The pauses of a table that becomes suspect repeatedly, and the time that ends such a series. */
-#define SUSPICION_PAUSE_NS 4000000000ull
-#define SUSPICION_PAUSE_NS_MAX 300000000000ull
-#define SUSPICION_SERIES_NS (3 * SUSPICION_PAUSE_NS_MAX)
 
 void node_group_check(const struct node_group *group)
 {
@@ -29,7 +21,7 @@ void node_group_check(const struct node_group *group)
     TL_ASSERT(group->state.group.index <= group->core.applicable);
     /* (2) only committed entries are applied */
     TL_ASSERT(group->core.applicable <= group->core.commit);
-    if (group->log.install != NULL) TL_ASSERT(group->snapshot.installing != NULL);
+    if (group->snapshot.install != NULL) TL_ASSERT(group->snapshot.installing != NULL);
     if (group->snapshot.installing != NULL)
         TL_ASSERT(group->snapshot.installing->group == group->id);
     if (group->apply.replay_ahead != NULL)
@@ -157,131 +149,14 @@ void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *
     node_fail(node, fault);
 }
 
-void node_group_write_marker(const struct node_group *group, enum table_marker mark)
-{
-    struct tl_fault fault;
-    if (table_mark_damaged(group->storage.table_dir, mark, &fault) == TL_OK) return;
-    /* The failure is harmless: after a restart the node detects the table's damage again. */
-    node_log(group->node, LOG_LEVEL_WARN, "table_not_marked", "group=%u reason=\"%s\"", group->id,
-             fault.reason);
-}
-
-enum table_marker node_marker_of(enum tl_err err, const struct tl_fault *fault)
-{
-    /* Treat data in an unknown format as damage too. It cannot come from a newer program version,
-     * because the data directory's recorded format version was checked at startup. */
-    if (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT) return TABLE_MARKER_NONE;
-    if (fault->is_unproven) return TABLE_MARKER_ERROR;
-    return fault->is_confined ? TABLE_MARKER_CONFINED : TABLE_MARKER_UNUSABLE;
-}
-
-void node_group_count_suspicion(struct node_group *group)
-{
-    struct group_suspicions *suspicions = &group->suspicions;
-    uint64_t now_ns = group->node->now_ns;
-    if (now_ns > suspicions->paused_until_ns + SUSPICION_SERIES_NS) suspicions->count = 0;
-
-    uint32_t count = suspicions->count++;
-    uint64_t pause_ns = count == 0 ? 0 : SUSPICION_PAUSE_NS << TL_MIN(count - 1, 16u);
-    suspicions->paused_until_ns = now_ns + TL_MIN(pause_ns, SUSPICION_PAUSE_NS_MAX);
-}
-
-void node_group_mark(struct node_group *group, enum table_marker cause, const char *reason)
-{
-    static const char *const names[] = {
-        [TABLE_MARKER_UNKNOWN] = "unknown", [TABLE_MARKER_ERROR] = "error",
-        [TABLE_MARKER_CRASH] = "crash",     [TABLE_MARKER_CONFINED] = "item",
-        [TABLE_MARKER_UNUSABLE] = "check",
-    };
-    TL_ASSERT(cause != TABLE_MARKER_NONE);
-    struct node *node = group->node;
-    if (group->id == 0) {
-        /* This marker keeps the next start from repairing only the log. */
-        if (!node->is_failed) node_group_write_marker(group, cause);
-        return;
-    }
-
-    enum table_marker mark = table_marker_add(group->repair.mark, cause);
-    if (mark == group->repair.mark) return;
-    if (table_marker_is_suspect(mark)) node_group_count_suspicion(group);
-    if (!group->repair.is_damaged) node->metrics.tables_damaged_count++;
-
-    group->repair.is_damaged = true;
-    group->repair.mark = mark;
-    group->repair.is_readable = mark == TABLE_MARKER_CONFINED;
-    group->log.is_held = true;
-    group->apply.replay_target = 0;
-    group->apply.is_stalled = false;
-    node_group_reduce_backlog(group, UINT64_MAX);
-    group->transfer.retry_ns = 0;
-    node->reports.sent_ns = 0;
-    node->requests.has_new = true;
-
-    node_group_write_marker(group, mark);
-    node_log(node, LOG_LEVEL_ERROR, "table_damaged", "group=%u dir=\"%s\" reason=\"%s\" cause=%s",
-             group->id, group->storage.table_dir, reason, names[mark]);
-}
-
-void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault)
-{
-    enum table_marker cause = node_marker_of(err, fault);
-    if (cause != TABLE_MARKER_NONE) node_group_mark(group, cause, fault->reason);
-    if (cause == TABLE_MARKER_NONE || group->id == 0) node_store_fail(group->node, err, fault);
-}
-
-uint64_t node_find_unchecked(const struct node *node)
-{
-    uint64_t unchecked = 0;
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        const struct node_group *group = node->groups[i];
-        if (group->repair.is_unchecked && !group->replica.is_muted)
-            unchecked |= UINT64_C(1) << group->id;
-    }
-    return unchecked;
-}
-
-bool node_group_has_checked_peer(const struct node_group *group)
-{
-    const struct node *node = group->node;
-    for (uint32_t i = 0; i < node->peers_count; i++) {
-        const struct node_peer *peer = &node->peers[i];
-        if (!peer->is_up[PEER_CLASS_RAFT] ||
-            ((peer->damaged | peer->unchecked) >> group->id & 1) != 0)
-            continue;
-        if (node->now_ns < node_peer_current_ns(peer) + node->options.election_timeout_ns &&
-            raft_conf_is_voter(raft_newest_conf(group->raft), node_group_replica(group, peer->id)))
-            return true;
-    }
-    return false;
-}
-
 bool node_group_is_overloaded(const struct node_group *group)
 {
-    return group->apply.is_stalled || group->throttle.rate == THROTTLE_RATE_MIN;
-}
-
-bool node_group_defers_reads(const struct node_group *group)
-{
-    return group->repair.is_unchecked && raft_role_of(group->raft) != RAFT_LEADER &&
-           node_group_has_checked_peer(group);
-}
-
-void node_report_read_error(struct node *node, raft_group group, enum tl_err err,
-                            const struct tl_fault *fault)
-{
-    node_enter(node);
-    node_group_fail(node_find_group(node, group), err, fault);
+    return node_group_is_stalled(group) || group->throttle.rate == THROTTLE_RATE_MIN;
 }
 
 raft_index node_group_table_index_min(const struct node_group *group)
 {
-    return TL_MAX(group->log.base_index, group->log.damaged_index);
-}
-
-bool node_group_is_readable(const struct node_group *group)
-{
-    const struct group_repair *repair = &group->repair;
-    return !repair->is_damaged || (repair->is_last_resort && repair->is_readable);
+    return TL_MAX(group->log.base_index, group->log_check.damaged_index);
 }
 
 bool node_group_is_rewound(const struct node_group *group)
@@ -333,6 +208,12 @@ struct node_group *node_find_group(const struct node *node, raft_group id)
 struct node_group *node_find_route(const struct node *node, raft_group id)
 {
     return find(node, node->routes_count, id);
+}
+
+raft_id node_tablet_leader(const struct node *node, raft_group tablet)
+{
+    const struct node_group *group = node_find_route(node, tablet);
+    return group != NULL ? group->leader.id : RAFT_ID_NONE;
 }
 
 bool node_is_sharded(const struct node *node)
@@ -448,7 +329,7 @@ bool node_group_has_applied(const struct node_group *group, raft_index commit, r
 uint64_t node_group_age_ms(const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
-    if (group->repair.is_damaged) return UINT64_MAX;
+    if (node_group_is_damaged(group)) return UINT64_MAX;
     if (raft_role_of(group->raft) == RAFT_LEADER) {
         struct raft_status status;
         raft_get_status(group->raft, &status);
@@ -464,7 +345,7 @@ bool node_is_replaying(const struct node *node)
 {
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        if (group->state.group.index < group->apply.replay_target) return true;
+        if (group->state.group.index < group->core.replay_target) return true;
     }
     return false;
 }
@@ -507,210 +388,31 @@ struct node_job *node_take_job(struct node *node)
     return job;
 }
 
+struct node_job *node_job_returned(struct node_log_read *read)
+{
+    struct node_job *job = TL_CONTAINER_OF(read, struct node_job, read);
+    TL_ASSERT(job->is_in_flight);
+    job->is_in_flight = false;
+    return job;
+}
+
+void node_job_abandon(struct node_job *job)
+{
+    job->is_stale = true;
+}
+
 void node_free_job(struct node *node, struct node_job *job)
 {
     TL_ASSERT(!job->is_free);
     TL_ASSERT(!job->is_in_flight);
-    TL_ASSERT(!job->is_stale);
     TL_ASSERT(job->read.entries_count <= NODE_LOG_READ_ENTRIES_MAX);
     for (uint32_t i = 0; i < job->read.entries_count; i++) {
         buf_release(TL_TAKE(&job->read.entries[i]));
     }
     job->read.entries_count = 0;
     job->read.keeps_last_only = false;
+    job->is_stale = false;
     job->is_free = true;
     job->next_free = node->jobs.free;
     node->jobs.free = job;
-}
-
-/* ---- free space on the disk ---- */
-
-/* memtables are kept small while free space is below this multiple of the configured minimum */
-#define LOW_FACTOR 2u
-/* the last reserve is the configured minimum divided by this */
-#define LAST_RESERVE_SHARE 4u
-/* the log's file may exceed its retention limit by that limit divided by this */
-#define LOG_SLACK_SHARE 8u
-/* The part of a disk that automatic moves of replicas leave free. */
-#define MOVES_RESERVE_PERCENT 15u
-/* An entry is stored in the log, and in pages of the table that may be half empty. */
-#define ENTRY_SPACE_FACTOR 3u
-/* the free space is measured again when new entries may need that space divided by this */
-#define UNMEASURED_SHARE 64u
-/* a memtable grows beyond its usual size only up to the free space divided by this */
-#define MEMTABLE_SPACE_SHARE 32u
-
-static uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)
-{
-    return limit_bytes > used_bytes ? limit_bytes - used_bytes : 0;
-}
-
-uint64_t node_free_bytes(const struct node *node)
-{
-    return node->store.is_disk_full ? 0 : data_dir_free_bytes(node->store.data_dir);
-}
-
-void node_set_disk_full(struct node *node, bool is_full)
-{
-    node->store.is_disk_full = is_full;
-    node->store.space_read_ns = 0;
-}
-
-bool node_is_disk_full(const struct node *node)
-{
-    return node->store.is_disk_full;
-}
-
-uint64_t node_last_reserve_bytes(const struct node *node)
-{
-    return node->options.free_bytes_min / LAST_RESERVE_SHARE;
-}
-
-uint64_t node_memtable_bytes_max(const struct node *node, const struct node_space *space)
-{
-    uint64_t memory_bytes = (uint64_t)MEMTABLE_BYTES_MAX * node->options.memtable_scale;
-    uint64_t space_bytes = TL_MIN(space->free_bytes, space->map_free_bytes) / MEMTABLE_SPACE_SHARE;
-    return TL_MAX(TL_MIN(memory_bytes, space_bytes), MEMTABLE_BYTES_MAX);
-}
-
-/* Returns by how much the log's file will still grow until the retained entries, and those of
- * enlarged memtables, fill it. */
-static uint64_t log_growth_bytes(const struct node *node, const struct node_space *space)
-{
-    uint64_t extra_bytes = node_memtable_bytes_max(node, space) - MEMTABLE_BYTES_MAX;
-    uint64_t bytes = node->options.log_retain_bytes + (NODE_FROZEN_MAX + 1) * extra_bytes;
-    return left_of(bytes + bytes / LOG_SLACK_SHARE, log_store_file_bytes(node->store.log));
-}
-
-uint64_t node_log_retain_bytes_max(struct node *node)
-{
-    /* On a full disk, even deletions would use up the reserve if a long log kept growing. */
-    if (node_space_now(node)->free_bytes >= node->options.free_bytes_min) return 0;
-    uint64_t file_bytes = log_store_file_bytes(node->store.log);
-    return TL_MAX(file_bytes - file_bytes / LOG_SLACK_SHARE, node->options.free_bytes_min);
-}
-
-uint64_t node_space_for_entries(uint64_t entries_bytes)
-{
-    return ENTRY_SPACE_FACTOR * entries_bytes;
-}
-
-void node_expect_growth(struct node *node, uint64_t bytes)
-{
-    struct node_store *store = &node->store;
-    store->unmeasured_bytes += bytes;
-    if (store->unmeasured_bytes > store->space.free_bytes / UNMEASURED_SHARE)
-        store->space_read_ns = 0;
-}
-
-void node_group_count_entry(struct node_group *group, const struct buf *entry)
-{
-    struct node_store *store = &group->node->store;
-    group->log.entry_bytes_max = TL_MAX(group->log.entry_bytes_max, entry->count);
-    if (!group->repair.is_damaged) { /* otherwise maintenance/repair.c keeps the space */
-        group->apply.backlog_bytes += entry->count;
-        store->backlog_bytes += entry->count;
-    }
-    /* Even the smallest write makes a flush copy a page. */
-    node_expect_growth(group->node, node_space_for_entries(entry->count) + MEMTABLE_PAGE_BYTES);
-}
-
-void node_group_reduce_backlog(struct node_group *group, uint64_t bytes)
-{
-    bytes = TL_MIN(bytes, group->apply.backlog_bytes);
-    group->apply.backlog_bytes -= bytes;
-    group->node->store.backlog_bytes -= bytes;
-}
-
-/* Returns by how much the files grow until all accepted writes are flushed, if these can reuse no
- * free page. A large value needs adjacent pages, and a reader may pin any page. */
-static uint64_t unflushed_bytes(const struct node *node)
-{
-    uint64_t bytes = node_space_for_entries(node->store.backlog_bytes);
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        const struct node_group *group = node->groups[i];
-        if (!group->repair.is_damaged) bytes += views_unflushed_bytes(group->storage.views);
-    }
-    return bytes;
-}
-
-/* Returns the set of the groups whose free pages make up for the missing free space. Below the last
- * reserve only deletions are in question, for which each table has to provide its share. */
-static uint64_t find_reusing(const struct node *node, uint64_t free_bytes)
-{
-    if (free_bytes >= node->options.free_bytes_min) return 0;
-    uint64_t missing_bytes = node->options.free_bytes_min - free_bytes;
-    uint64_t reserve_bytes = node_last_reserve_bytes(node);
-    if (free_bytes < reserve_bytes) {
-        missing_bytes = (reserve_bytes - free_bytes) / TL_MAX(node->groups_count - 1, 1u);
-    } else if (node_is_replaying(node)) {
-        return 0; /* the size of the remaining entries is unknown */
-    }
-
-    uint64_t groups = 0;
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        const struct table *table = node->groups[i]->storage.table;
-        if (left_of(table_file_bytes(table), table_data_bytes(table)) > missing_bytes)
-            groups |= UINT64_C(1) << node->groups[i]->id;
-    }
-    return groups;
-}
-
-/* Returns the set of the groups whose flushes wait for space for a new table. */
-static uint64_t find_waiting(const struct node *node)
-{
-    uint64_t groups = 0;
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        const struct node_group *group = node->groups[i];
-        if (group->rebuild.missing_bytes > 0 && !group->repair.is_damaged)
-            groups |= UINT64_C(1) << group->id;
-    }
-    return groups;
-}
-
-void node_space_check(const struct node *node, struct node_space *out_space)
-{
-    const struct node_options *options = &node->options;
-    out_space->free_bytes = left_of(node_free_bytes(node), unflushed_bytes(node));
-
-    /* A flush that waits for space makes the node full. So the node gives up its leadership,
-     * operators are alerted, and the group takes no new data that it could not flush. */
-    uint64_t waiting = find_waiting(node);
-    if (waiting != 0)
-        out_space->free_bytes = TL_MIN(out_space->free_bytes, left_of(options->free_bytes_min, 1));
-    out_space->reusing = find_reusing(node, out_space->free_bytes) & ~waiting;
-
-    uint64_t left = left_of(options->log_map_bytes, log_store_used_bytes(node->store.log));
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        TL_ASSERT(node->groups[i]->storage.table != NULL);
-        uint64_t used_bytes = table_data_bytes(node->groups[i]->storage.table);
-        left = TL_MIN(left, left_of(options->table_map_bytes, used_bytes));
-    }
-    out_space->map_free_bytes = left;
-    out_space->reserve_bytes =
-        data_dir_total_bytes(node->store.data_dir) / 100 * MOVES_RESERVE_PERCENT +
-        log_growth_bytes(node, out_space);
-}
-
-const struct node_space *node_space_now(struct node *node)
-{
-    if (node->store.space_read_ns == 0 ||
-        node->now_ns - node->store.space_read_ns >= NODE_SPACE_AGE_NS) {
-        node_space_check(node, &node->store.space);
-        node->store.unmeasured_bytes = 0;
-        node->store.space_read_ns = TL_MAX(node->now_ns, 1u);
-    }
-    return &node->store.space;
-}
-
-bool node_is_low_on_space(struct node *node)
-{
-    uint64_t free_bytes_min = node->options.free_bytes_min;
-    return node_space_now(node)->free_bytes / LOW_FACTOR < free_bytes_min;
-}
-
-raft_id node_tablet_leader(const struct node *node, raft_group tablet)
-{
-    const struct node_group *group = node_find_route(node, tablet);
-    return group != NULL ? group->leader.id : RAFT_ID_NONE;
 }

@@ -3,7 +3,7 @@
 #ifndef TL_NODE_HOST_H
 #define TL_NODE_HOST_H
 
-#include "state.h"
+#include "condition.h"
 
 /* ---- archives.c ---- */
 /* Notes which archives have advanced, after the schedules were loaded. */
@@ -30,6 +30,11 @@ void node_execute(struct node *node);
  * began. Advancing the time can make a leader step down, so the caller must check the role after
  * this call. */
 struct raft *node_group_input(struct node_group *group);
+/* Prepares the values of a Raft core that has had no output yet. */
+void node_group_reset_core(struct node_group *group);
+/* Counts the entries up to `index` as committed and durable, because the table has them. */
+void node_group_skip_to(struct node_group *group, raft_index index);
+void node_group_verify_read_done(struct node_group *group, struct node_job *job);
 
 /* ---- prefetch.c ---- */
 /* Returns whether reads of the tables should be prefetched, because the page cache is cold. */
@@ -65,34 +70,11 @@ void node_mark_damaged(struct node *node);
 /* Stops the node after a storage error in the Raft log or in the metadata group's LMDB table. After
  * TL_ERR_CORRUPT, also records in the data directory that it is damaged. */
 void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *fault);
-/* Handles a storage error in the group's LMDB table. If the table is damaged and the group is not
- * the metadata group, records the damage on disk, and the replica waits for a snapshot from a peer.
- * Any other error stops the node. */
-void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault);
-/* Returns the cause with which an error marks a table, or TABLE_MARKER_NONE if it marks none. */
-enum table_marker node_marker_of(enum tl_err err, const struct tl_fault *fault);
-/* Adds a cause to the marker of the group's table. A data group's replica then stops serving; for
- * group 0 the caller has to stop the node. */
-void node_group_mark(struct node_group *group, enum table_marker cause, const char *reason);
-/* Adds a cause only to the marker file in the directory of the group's table. */
-void node_group_write_marker(const struct node_group *group, enum table_marker mark);
-/* Counts a failure of a suspect table, and begins a pause that doubles with each such failure. */
-void node_group_count_suspicion(struct node_group *group);
 /* Returns the lowest index that a replacement of the group's table may have. The log cannot supply
  * the entries up to this index, because they are deleted or damaged. */
 raft_index node_group_table_index_min(const struct node_group *group);
-/* Returns the set of groups whose table has yet to be verified (maintenance/scrub.c). */
-uint64_t node_find_unchecked(const struct node *node);
-/* Returns whether another voter responds, and reports a table that is verified and not damaged. */
-bool node_group_has_checked_peer(const struct node_group *group);
-/* Returns whether this replica passes its clients' reads to a peer, because only the peer's table
- * is verified. */
-bool node_group_defers_reads(const struct node_group *group);
 /* Returns whether the replica's memtables have at most their reserve left until a flush ends. */
 bool node_group_is_overloaded(const struct node_group *group);
-/* Returns whether fetches and applied entries may read the table: it is healthy, or it is the last
- * resort and its damage is confined to single items (maintenance/repair.c). */
-bool node_group_is_readable(const struct node_group *group);
 /* Returns whether the replica is applying log entries for a second time, because its LMDB table was
  * replaced by a copy with a lower applied index. */
 bool node_group_is_rewound(const struct node_group *group);
@@ -147,18 +129,30 @@ uint64_t node_group_age_ms(const struct node_group *group);
 /* Returns whether entries that were committed before the node started are still being applied. */
 bool node_is_replaying(const struct node *node);
 struct node_job *node_take_job(struct node *node);
+/* Records the end of a log read, and returns its job. */
+struct node_job *node_job_returned(struct node_log_read *read);
+/* Marks a job in flight as unneeded, so that it is only freed when it returns. */
+void node_job_abandon(struct node_job *job);
 void node_free_job(struct node *node, struct node_job *job);
 /* Schedules the next check of the cluster's membership, node_member_step(), for now or after a
  * delay. */
 void node_member_wake(struct node *node);
 void node_member_wake_in(struct node *node, uint64_t delay_ns);
 void node_changes_wake(struct node *node);
+
+/* ---- free_space.c ---- */
 /* Returns the free space of the data directory's file system. */
 uint64_t node_free_bytes(const struct node *node);
 /* Returns the amount of free space that new data never uses. */
 uint64_t node_last_reserve_bytes(const struct node *node);
 /* Returns the space that entries of this size may take in the log and the tables together. */
 uint64_t node_space_for_entries(uint64_t entries_bytes);
+/* Makes the next node_space_now() measure again, because files have changed. */
+void node_space_changed(struct node *node);
+static inline void node_count_proposed(struct node *node, uint64_t bytes)
+{
+    node->store.proposed_bytes += bytes;
+}
 /* Notes that the files may grow by `bytes`. The free space is measured again once such growth
  * amounts to a noticeable share of it. */
 void node_expect_growth(struct node *node, uint64_t bytes);
@@ -168,12 +162,12 @@ void node_group_count_entry(struct node_group *group, const struct buf *entry);
 void node_group_reduce_backlog(struct node_group *group, uint64_t bytes);
 /* Returns the value for log_op.retain_bytes_max. */
 uint64_t node_log_retain_bytes_max(struct node *node);
-void node_space_check(const struct node *node, struct node_space *out_space);
+struct node_space node_space_measure(const struct node *node);
 /* Returns a recent measurement of this node's free space; the result is borrowed. */
 const struct node_space *node_space_now(struct node *node);
 /* Returns whether free disk space is so low that memtables should be kept small. A flush needs
  * space for a copy of each LMDB page that it changes, so a small flush needs less. */
-bool node_is_low_on_space(struct node *node);
+bool node_space_is_low(const struct node *node, const struct node_space *space);
 /* Returns MEMTABLE_BYTES_MAX, enlarged as far as the node's memory and this free space allow. */
 uint64_t node_memtable_bytes_max(const struct node *node, const struct node_space *space);
 
@@ -199,6 +193,11 @@ uint64_t node_patience_ns(const struct node *node);
 void node_note_gap(struct node *node, uint64_t ran_ns);
 /* Notices whether a peer that is heard again after an election timeout was a paused leader. */
 void node_note_silence_ended(struct node *node, const struct node_peer *peer);
+/* Records when the next turn is due. A much later turn shows a pause. */
+static inline void node_expect_turn(struct node *node, uint64_t due_ns)
+{
+    node->patience.due_ns = due_ns;
+}
 
 /* ---- retention.c ---- */
 /* Sets the fields of an op of the group's Raft core that govern the deletion of old entries. */
@@ -207,10 +206,13 @@ void node_group_set_retention(struct node_group *group, struct log_op *op);
 void node_trim_step(struct node *node);
 void node_group_trimmed(struct node_group *group, const struct log_op *op);
 uint64_t node_trim_deadline(const struct node *node);
+/* Records the new start of the log, if a durable op has deleted entries or installed a snapshot. */
+void node_group_move_base(struct node_group *group, const struct log_op *op);
 
 /* ---- log_batch.c ---- */
 struct node_batch *node_take_batch(struct node *node);
 void node_issue_batch(struct node *node, struct node_batch *batch);
+void node_issue_op(struct node *node, const struct log_op *op); /* a batch of only this op */
 /* Returns when the batch was issued, plus the pauses of the process since then, which are no sign
  * of a slow disk. */
 uint64_t node_batch_began_ns(const struct node *node, const struct node_batch *batch);
@@ -218,5 +220,8 @@ uint32_t node_log_commit_age_ms(const struct node *node);
 /* Logs a warning if the oldest log write is slow, and stops the node if that write hangs. */
 void node_check_log_commit(struct node *node);
 uint64_t node_log_commit_deadline(const struct node *node);
+/* Removes the oldest batch from those in flight. The caller frees the result. */
+struct node_batch *node_end_batch(struct node *node, struct node_log_batch *log);
+void node_free_batch(struct node *node, struct node_batch *batch);
 
 #endif

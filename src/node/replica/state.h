@@ -6,6 +6,8 @@
 #include <limits.h>
 
 #include "../rules/flush_costs.h"
+#include "../rules/freeze.h"
+#include "../rules/wake.h"
 #include "trilith/node/admin.h"
 #include "trilith/store/view.h"
 
@@ -27,7 +29,24 @@ struct group_storage {
     struct table *table;
     struct views *views;
     struct kv_table *kv;
-    uint64_t defrag_ns; /* when the table is due for a rewrite; 0 unless it is mostly free */
+};
+
+/* The group's leader, as far as this node knows. If this node has no replica of the group, the
+ * leader is taken to be the sender of the group's last status report. */
+struct group_leader {
+    raft_id id; /* the member id of the group's leader, or RAFT_ID_NONE if unknown */
+    uint64_t since_ns;
+    /* true if an append or heartbeat has come from the leader since the last turn of the event
+     * loop */
+    bool has_sent;
+    /* The latest time at which this replica is known to have been up to date: it has applied all
+     * entries committed by then. 0 if it never was. */
+    uint64_t caught_up_ns;
+    /* The time at which the leader announced a commit index that this replica has not applied yet;
+     * 0 if there is no such index. The announced index and its term follow. */
+    uint64_t target_ns;
+    raft_index target_index;
+    raft_term target_term;
 };
 
 /* The progress of applying committed entries (apply.c). */
@@ -38,15 +57,10 @@ struct group_apply {
     uint64_t turn_bytes;
     /* true if committed entries remain, but the limit for one turn of the event loop is reached */
     bool has_more;
-    bool is_stalled; /* true if applying entries waits because too many memtables await a flush */
-    /* the size of the entries that were appended since the log or the table was last opened,
-     * replaced or truncated, and are not applied yet */
-    uint64_t backlog_bytes;
-    raft_index replay_target;      /* the commit index known at startup */
     struct node_job *replay;       /* the log read whose entries are being applied */
     struct node_job *replay_ahead; /* the next log read, in progress or completed */
     struct node_prefetch prefetch; /* the request for the items that the next entries will read */
-    raft_index prefetched_index;   /* the last entry whose items have been prefetched */
+    wake_from prefetched_index;    /* the last entry whose items have been prefetched */
     uint64_t prefetched_position;  /* the queue_position of kv_prefetch_add() */
 };
 
@@ -63,12 +77,12 @@ struct group_flush {
     /* a random scale factor, in thousandths, for the size and age at which the active memtable is
      * frozen for flushing; it keeps replicas from all flushing at the same time */
     uint32_t memtable_permille;
-    /* the factor of the active memtable's maximum age; above 1 if it has only renewals and ticks */
-    uint32_t memtable_age_factor;
+    enum memtable_content memtable_content;
     uint64_t memtable_entries_bytes; /* the size of the log entries of the active memtable */
     uint64_t memtable_revision;      /* the group's revision when the active memtable was begun */
-    /* when the active memtable got its first entry with that factor; 0 if it is empty */
+    /* when the active memtable got its first entry of that content; 0 if it is empty */
     uint64_t memtable_began_ns;
+    uint64_t due_ns; /* when it is frozen for its age, according to the last decision */
     /* The node-wide sequence numbers of the frozen memtables, oldest first. The memtable with the
      * node's lowest number is flushed next. */
     uint64_t frozen_order[VIEW_FROZEN_MAX];
@@ -76,7 +90,7 @@ struct group_flush {
     bool was_filled;       /* true if the newest one was frozen for its size, small or large */
     raft_index stop_index; /* the index up to which a stopping node flushes before it exits */
     /* the log index up to which entries are flushed to the table as soon as they are applied */
-    raft_index wanted_index;
+    wake_up_to wanted_index;
     struct flush_point points[NODE_BACKUPS_MAX];
     struct flush_costs costs;
 };
@@ -91,11 +105,7 @@ struct node_flush {
     uint64_t recent_cost; /* the decaying sum of the costs of large flushes (node_write_cost()) */
     uint64_t recent_ns;   /* the same sum of their durations */
     struct flush_sizing sizing;
-    uint64_t measured_bytes; /* the bytes that had been appended to the log at measured_ns */
-    uint64_t measured_ns;
-    /* the time until which the node counts as busy with writes, and so lets memtables exceed their
-     * usual maximum age before it flushes them */
-    uint64_t busy_until_ns;
+    struct freeze_load load;
     /* The number of groups with many recent writes, at least 1. Their memtables share the memory
      * limit of one memtable. */
     uint32_t busy_groups_count;

@@ -76,7 +76,7 @@ static uint64_t free_cost(const struct node_group *group, uint32_t frozen_count)
     uint64_t cost = size * (active.cost + sample.cost) / (active.size + sample.size);
 
     uint64_t unapplied =
-        node_write_cost(group->core.commit - group->state.group.index, group->apply.backlog_bytes);
+        node_write_cost(group->core.commit - group->state.group.index, group->log.backlog_bytes);
     return cost - TL_MIN(unapplied, cost);
 }
 
@@ -96,7 +96,7 @@ void node_group_update_throttle(struct node_group *group)
     uint32_t frozen_count = views_frozen_count(group->storage.views);
     bool is_behind = frozen_count >= (throttle->rate == 0 ? NODE_FROZEN_MAX : 1);
     throttle->rate = 0;
-    if (!is_behind || group->repair.is_damaged) return;
+    if (!is_behind || node_group_is_damaged(group)) return;
 
     uint64_t cost = free_cost(group, frozen_count);
     if (cost == UINT64_MAX) return;

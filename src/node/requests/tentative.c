@@ -71,7 +71,7 @@ uint64_t node_group_alone_ns(const struct node_group *group)
     const struct node *node = group->node;
     if (!node->options.has_tentative_writes || group->raft == NULL) return NODE_NEVER;
     if (group->replica.is_muted || !is_own(group) || !node_group_votes(group)) return NODE_NEVER;
-    if (group->repair.is_damaged || node_group_lags_reads(group)) return NODE_NEVER;
+    if (node_group_is_damaged(group) || node_group_lags_reads(group)) return NODE_NEVER;
     if (!node_group_has_caught_up(group)) return NODE_NEVER;
     /* The replica is stale: this node once accepted a write without a quorum, the group has since
      * committed that write, and this replica has not applied it yet. */
@@ -92,7 +92,7 @@ uint64_t node_group_alone_ns(const struct node_group *group)
 /* Returns the newest log entry timestamp that this node can have given to a client. */
 static uint64_t newest_time_us(const struct node *node)
 {
-    uint64_t time_us = node->outbox.time_us;
+    uint64_t time_us = node->tentative.time_us;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         time_us = TL_MAX(time_us, node->groups[i]->state.group.time_us);
     }
@@ -174,7 +174,7 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
 
     struct row_header row = {.revision = 0};
     bool is_found = find_row(group, command.key, &row);
-    if (node->is_failed || group->repair.is_damaged) return false;
+    if (node->is_failed || node_group_is_damaged(group)) return false;
     const struct outbox_entry *newest =
         newest_over(node, command.key, is_found ? &row : NULL, UINT64_MAX);
     if (newest != NULL) is_found = newest->command.type == COMMAND_PUT;
@@ -196,9 +196,9 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     /* Give the write the smallest timestamp above all that this node has given to clients. With a
      * larger one, this node could wrongly appear to have data that a client has seen on other nodes
      * (see node_is_newest_here()). */
-    entry->time_us = outbox->time_us = newest_time_us(node) + 1;
+    entry->time_us = node->tentative.time_us = newest_time_us(node) + 1;
 
-    if (outbox->unwritten == NULL) outbox->unwritten = entry;
+    if (node->tentative.unwritten == NULL) node->tentative.unwritten = entry;
     write->outbox_number = entry->number;
     write->outbox_time_us = entry->time_us;
     node->metrics.tentative_writes_count++;
@@ -212,4 +212,14 @@ bool node_write_is_held(const struct node *node, const struct node_write *write)
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
     TL_ASSERT(err == TL_OK); /* this node encoded the command itself */
     return outbox_holds(&node->outbox.entries, command.key);
+}
+
+struct outbox_entry *node_take_unwritten(struct node *node)
+{
+    return TL_TAKE(&node->tentative.unwritten);
+}
+
+void node_tentative_resume(struct node *node)
+{
+    node->tentative.time_us = node->outbox.entries.last->time_us;
 }

@@ -39,13 +39,12 @@ static bool may_lose_entries(const struct node_group *group)
 
 void node_issue_table_switch(struct node_group *group, uint64_t table_number)
 {
-    struct node_batch *batch = node_take_batch(group->node);
-    batch->log.ops[batch->log.ops_count++] = (struct log_op){
+    const struct log_op op = {
         .group = group->id,
         .replica = LOG_REPLICA_NEW_TABLE,
         .table_number = table_number,
     };
-    node_issue_batch(group->node, batch);
+    node_issue_op(group->node, &op);
 }
 
 /* Starts replacing the group's LMDB table with a snapshot whose last entry this replica already
@@ -54,7 +53,7 @@ static void begin_table_switch(struct node_group *group, struct node_receiving *
 {
     struct node *node = group->node;
     raft_index index = receiving->info.state.index;
-    TL_ASSERT(group->log.is_held);
+    TL_ASSERT(node_group_holds_log(group));
     if (index < node_group_table_index_min(group)) {
         group->snapshot.installing = NULL;
         node_receive_reply(node, receiving, SNAPSHOT_REPLY_BROKEN, 0);
@@ -76,7 +75,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     TL_ASSERT(receiving->state == RECEIVING_READY);
     TL_ASSERT(receiving->table != NULL);
     TL_ASSERT(group->snapshot.installing == NULL || group->snapshot.installing == receiving);
-    TL_ASSERT(group->log.install == NULL);
+    TL_ASSERT(group->snapshot.install == NULL);
 
     /* Pauses applying entries and flushing them to the old table. */
     group->snapshot.installing = receiving;
@@ -84,7 +83,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     struct raft *raft = node_group_input(group);
     if (raft == NULL) return;
 
-    if (group->log.is_held && receiving->info.state.index <= group->core.commit) {
+    if (node_group_holds_log(group) && receiving->info.state.index <= group->core.commit) {
         begin_table_switch(group, receiving);
         return;
     }
@@ -108,7 +107,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
         receiving->state = RECEIVING_INSTALLING;
         receiving->install = (struct log_install){
             .base = base, .table_number = receiving->job.table_name.number, .conf = conf_bytes};
-        group->log.install = &receiving->install;
+        group->snapshot.install = &receiving->install;
         CRASH_POINT("install-begun");
         return;
     }
@@ -116,7 +115,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     group->snapshot.installing = NULL;
     /* If Raft cannot accept the snapshot yet, the installation is retried in the next iteration of
      * the event loop. */
-    if (err == TL_ERR_NO_LEADER || (err == TL_ERR_STALE && group->log.is_held)) return;
+    if (err == TL_ERR_NO_LEADER || (err == TL_ERR_STALE && node_group_holds_log(group))) return;
     TL_ASSERT(err != TL_ERR_BUSY); /* a group installs only one snapshot at a time */
     bool is_stale = err == TL_ERR_STALE;
     node_receive_reply(node, receiving, is_stale ? SNAPSHOT_REPLY_STALE : SNAPSHOT_REPLY_BROKEN, 0);
@@ -127,70 +126,12 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
 
 /* ---- after the table has been replaced ---- */
 
-static enum tl_err replace_table(struct node_group *group, struct table *table)
-{
-    kv_table_destroy(TL_TAKE(&group->storage.kv));
-    views_install(group->storage.views, table);
-    group->storage.table = table;
-
-    const struct group_state *state = table_state(table);
-    struct history *history = group->state.history;
-    struct history *deletions = group->state.deletions;
-    /* After a repair or defragmentation, the history of watch events in memory usually reaches back
-     * further than the new table's history, and is then kept. The history of a diverged replica may
-     * be wrong. */
-    if (history != NULL && !group->node->digests.is_diverged &&
-        state->revision <= group->state.group.revision &&
-        state->revision >= history_first(history)) {
-        history_rewind(history, state->revision);
-    } else if (history != NULL) {
-        node_group_load_history(group, ENV_KEY_HISTORY);
-    }
-    /* The table keeps as many deletions as the memory does. */
-    if (deletions != NULL) node_group_load_history(group, ENV_KEY_DELETIONS);
-
-    kv_state_deinit(&group->state);
-    kv_state_init(&group->state, state);
-    group->state.history = history;
-    group->state.deletions = deletions;
-    proofs_invalidate(group);
-    node_group_set_lease_clock(group);
-
-    group->flush.memtable_revision = state->revision;
-    group->flush.durable_index = state->index;
-    group->core.applicable = TL_MAX(group->core.applicable, state->index);
-    group->core.commit = TL_MAX(group->core.commit, state->index);
-    group->flush.memtable_began_ns = 0;
-    group->flush.costs.has_reached_small = false;
-    group->rebuild = (struct group_rebuild){.is_needed = false};
-    group->apply.is_stalled = false;
-    group->throttle = (struct group_throttle){.rate = 0};
-    node_group_reset_prefetch(group);
-    memset(group->flush.frozen_order, 0, sizeof group->flush.frozen_order);
-    node_group_reset_digests(group);
-    return kv_table_create(group->storage.views, &group->storage.kv);
-}
-
 bool node_install_table(struct node_group *group, struct table *table, bool is_stand_in)
 {
-    group->repair.has_stand_in = is_stand_in;
-    node_group_drop_replay(group); /* the pending log reads were for the old table */
-    enum tl_err err = replace_table(group, table);
-    if (err == TL_OK) return true;
-
-    struct tl_fault fault;
-    tl_fault_set(&fault, group->storage.table_dir, group->id, 0, "no reader: %s", tl_err_text(err));
-    node_fail(group->node, &fault);
-    return false;
-}
-
-void node_install_end_damage(struct node_group *group)
-{
-    group->repair = (struct group_repair){.is_damaged = false};
-    group->log.is_held = false;
-    raft_set_log_full(group->raft, false);
-    group->node->metrics.tables_repaired_count++;
-    node_reports_wake(group->node);
+    node_group_set_stand_in(group, is_stand_in);
+    group->snapshot.closing = is_stand_in ? group->storage.table : NULL;
+    group->rebuild = (struct group_rebuild){.is_needed = false};
+    return node_group_replace_table(group, table);
 }
 
 static void report_installed(struct node_group *group, const struct node_receiving *receiving,
@@ -211,12 +152,11 @@ static void report_installed(struct node_group *group, const struct node_receivi
 static void end_repair(struct node_group *group)
 {
     struct node *node = group->node;
-    group->log.is_held = false;
     group->snapshot.offered_bytes = 0;
     group->snapshot.overruns_count = 0;
     group->snapshot.stored_max = 0;
-    if (!group->repair.is_damaged) return;
-    node_install_end_damage(group);
+    if (!node_group_is_damaged(group)) return;
+    node_group_end_damage(group);
     node_group_end_divergence(group);
     node_log(node, LOG_LEVEL_INFO, "table_repaired", "group=%u index=%llu", group->id,
              (unsigned long long)group->state.group.index);
@@ -230,20 +170,13 @@ void node_install_done(struct node_group *group)
     TL_ASSERT(receiving->state == RECEIVING_INSTALLING);
 
     const struct snapshot_info *info = &receiving->info;
-    bool keeps_log = TL_TAKE(&group->log.install) == NULL;
-    if (!keeps_log) group->log.base_index = info->state.index;
+    bool keeps_log = TL_TAKE(&group->snapshot.install) == NULL;
     raft_index before = group->state.group.index;
 
-    memcpy(group->storage.table_dir, receiving->job.dir, sizeof group->storage.table_dir);
-    group->storage.table_number = receiving->job.table_name.number;
+    node_group_name_table(group, receiving->job.dir, receiving->job.table_name.number);
     if (!node_install_table(group, TL_TAKE(&receiving->table), false)) return;
-    buf_release(group->apply.conf);
-    group->apply.conf = buf_copy(bytes_make(info->conf, info->conf_bytes));
-    if (keeps_log) {
-        /* The new table may be older than the state that the replica had applied. */
-        if (!node_group_is_rewound(group)) raft_applied(group->raft, info->state.index);
-        group->leader.caught_up_ns = 0;
-    }
+    node_group_set_conf(group, bytes_make(info->conf, info->conf_bytes));
+    if (keeps_log) node_group_resume_apply(group);
 
     CRASH_POINT("install-published");
     node_member_wake(node);
@@ -298,7 +231,7 @@ void node_install_retire(struct node *node)
 
         /* A suspect table and its stand-in replace each other, and have the same directory. */
         if (strcmp(table_dir(table), group->storage.table_dir) == 0) {
-            if (table == group->repair.closing) group->repair.closing = NULL;
+            if (table == group->snapshot.closing) group->snapshot.closing = NULL;
             table_close(table);
             continue;
         }
@@ -314,7 +247,7 @@ void node_install_retire(struct node *node)
 void node_install_retired(struct node *node, enum tl_err err, const struct tl_fault *fault)
 {
     TL_ASSERT(node->snapshots.retiring.table == NULL);
-    node->store.space_read_ns = 0;
+    node_space_changed(node);
     if (err == TL_OK) return;
     /* A failure to delete the replaced table is only logged, because the next startup retries
      * it. */

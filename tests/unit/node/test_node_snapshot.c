@@ -800,7 +800,7 @@ Test(node_snapshot, a_transfer_without_progress_ends_and_releases_the_log)
     (void)stall(&scene);
     cluster_pass(scene.cluster, JOB_STALLED_NS);
     cr_assert_str_eq(why_aborted(leader, NODE_JOB_SNAPSHOT), "no progress for 60 s");
-    cr_assert_eq(node_find_group(leader->node, NODE_DATA_GROUP)->log.keep_from, 0);
+    cr_assert_eq(node_find_group(leader->node, NODE_DATA_GROUP)->snapshot.keep_from, 0);
     cluster_destroy(scene.cluster);
 }
 
@@ -816,10 +816,10 @@ Test(node_snapshot, the_log_is_kept_while_a_receiver_catches_up_and_no_longer)
     cluster_heal(scene.cluster);
     cluster_pass(scene.cluster, JOB_STALLED_NS / 2);
     cr_assert_eq(metrics_of(&scene, scene.away)->snapshots_installed_count, 1);
-    cr_assert_gt(group->log.keep_from, 0);
+    cr_assert_gt(group->snapshot.keep_from, 0);
     cluster_pass(scene.cluster, JOB_STALLED_NS);
     cr_assert_str_eq(why_aborted(leader, NODE_JOB_CATCH_UP), "no progress for 60 s");
-    cr_assert_eq(group->log.keep_from, 0);
+    cr_assert_eq(group->snapshot.keep_from, 0);
     cluster_destroy(scene.cluster);
 }
 
@@ -834,7 +834,7 @@ Test(node_snapshot, a_copy_whose_thread_hangs_releases_the_log)
     leader->snapshots[0]->is_running = true;
     cluster_pass(scene.cluster, JOB_STALLED_NS + CLUSTER_S);
     cr_assert_str_eq(leader->node->snapshots.defrag.error, "no progress for 60 s");
-    cr_assert_not(node_find_group(leader->node, NODE_DATA_GROUP)->log.is_held);
+    cr_assert_not(node_group_holds_log(node_find_group(leader->node, NODE_DATA_GROUP)));
     leader->holds_snapshots = false;
     cluster_pass(scene.cluster, CLUSTER_S);
     cr_assert_eq(node_defrag(leader->node, NODE_DATA_GROUP), TL_OK);
@@ -1054,7 +1054,7 @@ Test(node_snapshot, a_backup_waits_for_a_replica_that_lags)
     other->holds_flush = true;
     other->node->options.memtable_rows_max = 1;
     for (uint32_t i = 0; i < NODE_FROZEN_MAX + 3; i++) flush_once(&scene);
-    cr_assert(node_find_group(other->node, NODE_DATA_GROUP)->apply.is_stalled);
+    cr_assert(node_group_is_stalled(node_find_group(other->node, NODE_DATA_GROUP)));
     uint64_t id = begin_backup(other);
     cluster_pass(scene.cluster, 20 * CLUSTER_S);
     cr_assert_eq(other->node->snapshots.backups[0].state, BACKUP_READING);
