@@ -66,7 +66,7 @@ def capture_partition(browser):
 
 def capture_shards(browser):
     with Lab(6, options=["--shards", "2"]) as cluster:
-        start_load(cluster.nodes, "--fill", "-k", "100000", "-v", "1000").wait()
+        start_load(cluster.nodes, "--fill", "-k", "400000", "-v", "1000").wait()
         browser.open(f"http://{cluster.nodes[0].address}/ui/#shards")
         browser.wait("#summary.good")
         with subprocess.Popen(
