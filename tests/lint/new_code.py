@@ -11,6 +11,7 @@ because other versions have other findings.
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Callable
@@ -58,8 +59,9 @@ def output_of(*command: str | Path) -> subprocess.CompletedProcess[str]:
 
 
 def earlier_lists() -> list[set[str]]:
-    """Returns the committed versions of the list. A source archive has none."""
-    if not (ROOT / ".git").exists():
+    """Returns the committed versions of the list. A source archive has none, and a checkout may be
+    on a machine without Git."""
+    if not (ROOT / ".git").exists() or shutil.which("git") is None:
         return []
     commits = output_of("git", "-C", ROOT, "log", "--format=%H", "--", LIST)
     return [
