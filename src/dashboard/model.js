@@ -219,26 +219,26 @@ function isMoving(report, groups, previous) {
     );
 }
 
-/* The nodes count only the replicas that are filled on nodes that are up, so `replicasLeft` adds
- * the others. `replicasLeftMax` is the most that the page has seen during this move. */
+/* The nodes count only the missing replicas on nodes that are up, so `replicasLeft` adds the
+ * others. `replicasLeftMax` is the most that the page has seen during this move. */
 function describeMove(report, groups, previous) {
     const {shards, waiting_for: obstacles} = report;
     const replicasToFill = sum(shards.map(shard => shard.replicas_to_fill));
     const replicasLeft =
         replicasToFill +
         sum(obstacles.filter(({reason}) => reason === "down").map(({replicas}) => replicas));
-    const move = {
-        isMoving: isMoving(report, groups, previous),
+    const moves = isMoving(report, groups, previous);
+    return {
+        isMoving: moves,
         replicasToFill,
         bytesToFill: sum(shards.map(shard => shard.bytes_to_fill)),
         replicasLeft,
+        replicasLeftMax: moves ? Math.max(previous?.replicasLeftMax ?? 0, replicasLeft) : 0,
         obstacles,
         isBlocked:
             replicasToFill === 0 &&
             (obstacles.length > 0 || groups.some(group => group.state === "lost")),
     };
-    const earlierMax = previous?.replicasLeftMax ?? 0;
-    return {...move, replicasLeftMax: move.isMoving ? Math.max(earlierMax, replicasLeft) : 0};
 }
 
 /* Returns the zones in the order of their names. Nodes without a zone are under the name null. */

@@ -24,7 +24,6 @@ from lib.dashboard import (
     NO_CONNECTION,
     NODE_OPTIONS,
     RECORD_SUMMARIES,
-    Dashboard,
     add_token,
     enter_token,
     read_key,
@@ -80,9 +79,9 @@ class Settings:
 
 
 @pytest.fixture(scope="module")
-def browser(settings):
-    with Dashboard(settings.pictures) as browser:
-        yield browser
+def browser(chromium):
+    """The browser, whose page stays open from one test to the next."""
+    return chromium
 
 
 @pytest.mark.needs("npm")

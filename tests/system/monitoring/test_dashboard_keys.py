@@ -12,7 +12,7 @@ import pytest
 
 from lib.browser import ENTER
 from lib.cluster import ROOT, Cluster, free_ports, wait_for
-from lib.dashboard import NODE_OPTIONS, Dashboard, add_token, read_key, serving, sign_in
+from lib.dashboard import NODE_OPTIONS, add_token, read_key, serving, sign_in
 from lib.needs import succeeds
 
 pytestmark = [pytest.mark.needs("browser"), pytest.mark.slow]
@@ -46,18 +46,6 @@ http {
 
 class Settings:
     pictures = ""  # a directory for screenshots of each state
-
-
-@pytest.fixture(scope="module")
-def chromium(settings):
-    with Dashboard(settings.pictures) as browser:
-        yield browser
-
-
-@pytest.fixture
-def browser(chromium):
-    yield chromium
-    chromium.open("about:blank")
 
 
 @pytest.fixture(scope="module")

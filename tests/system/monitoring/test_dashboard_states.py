@@ -8,7 +8,7 @@ import signal
 import pytest
 
 from lib.cluster import run_trilith, wait_for
-from lib.dashboard import NO_CONNECTION, NODE_OPTIONS, RECORD_SUMMARIES, Dashboard
+from lib.dashboard import NO_CONNECTION, NODE_OPTIONS, RECORD_SUMMARIES
 
 pytestmark = [pytest.mark.needs("browser"), pytest.mark.slow]
 
@@ -36,18 +36,6 @@ window.fetch = (url, options) =>
 
 class Settings:
     pictures = ""  # a directory for screenshots of each state
-
-
-@pytest.fixture(scope="module")
-def chromium(settings):
-    with Dashboard(settings.pictures) as browser:
-        yield browser
-
-
-@pytest.fixture
-def browser(chromium):
-    yield chromium
-    chromium.open("about:blank")
 
 
 def open_healthy(browser, node, view="overview"):

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from lib.cluster import Cluster, base_directory
+from lib.dashboard import Dashboard
 
 
 def pytest_addoption(parser):
@@ -61,6 +62,20 @@ def settings(request):
 def seed(pytestconfig):
     """The seed for random choices, which the report of a failure shows."""
     return pytestconfig.getoption("seed")
+
+
+@pytest.fixture(scope="module")
+def chromium(settings):
+    """A browser for the dashboard. The file's Settings name a directory for `pictures`."""
+    with Dashboard(settings.pictures) as browser:
+        yield browser
+
+
+@pytest.fixture
+def browser(chromium):
+    """That browser, which leaves its page when the test ends."""
+    yield chromium
+    chromium.open("about:blank")
 
 
 @pytest.fixture
