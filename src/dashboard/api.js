@@ -34,7 +34,7 @@ export class Refusal extends Error {
         // After a proxy's own failure, the node may have received the request.
         this.isUnknown = error.code === undefined ? status >= 500 : error.outcome === "unknown";
         // The node would refuse a repetition too.
-        this.isFinal = error.code !== undefined && [400, 403, 410].includes(status);
+        this.isFinal = error.code !== undefined && [400, 403, 410, 414].includes(status);
     }
 }
 
