@@ -345,6 +345,8 @@ static struct buf *encode_substitute(const struct command *command)
     /* No row has this revision, so the condition fails whatever the key is. */
     return command_encode(&(struct command){
         .type = COMMAND_DELETE,
+        .format = command->format,
+        .clock_us = command->clock_us,
         .key = bytes_of("-"),
         .condition = CONDITION_REVISION,
         .condition_revision = INT64_MAX,

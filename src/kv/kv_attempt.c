@@ -42,6 +42,8 @@ static struct kv_attempt *find_attempt(const struct kv_attempts *attempts, enum 
 static struct command command_of_intent(const struct attempt_item *intent)
 {
     return (struct command){.type = COMMAND_TXN,
+                            .format = intent->format,
+                            .author = intent->author,
                             .origin = intent->origin,
                             .value_bytes_max = intent->value_bytes_max,
                             .value = intent->part};
@@ -54,7 +56,7 @@ static void index_item(struct kv_attempts *attempts, const struct attempt_item *
     struct kv_attempt *attempt = malloc(sizeof *attempt);
     TL_ASSERT(attempt != NULL);
     *attempt = (struct kv_attempt){.item = *item};
-    attempt->item.part = bytes_make(NULL, 0);
+    attempt->item.author = attempt->item.part = bytes_make(NULL, 0);
     kv_attempts_push(attempts, attempt);
     struct kv_attempt **inserted = tsearch(attempt, &attempts->tree, compare_attempts);
     TL_ASSERT(inserted != NULL && *inserted == attempt);
@@ -267,6 +269,8 @@ static enum tl_err prepare(struct kv_apply *apply, const struct command *command
                                              .index = apply->index,
                                              .origin = command->origin,
                                              .value_bytes_max = command->value_bytes_max,
+                                             .format = command->format,
+                                             .author = command->author,
                                              .part = step.part});
     return TL_OK;
 }

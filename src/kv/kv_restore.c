@@ -133,7 +133,8 @@ void kv_restore_execute(const struct group_state *group, const struct attempt_it
     if (old.exists) old.row = buf_bytes(*row);
     if (old.exists && row_decode(old.row, true, &old.header) != TL_OK) return;
 
-    const struct command part = {.origin = intent->origin,
+    const struct command part = {.format = intent->format,
+                                 .origin = intent->origin,
                                  .value_bytes_max = intent->value_bytes_max};
     const struct command command = kv_txn_op_command(&part, op);
     struct kv_value value;

@@ -57,6 +57,7 @@ struct command kv_txn_op_command(const struct command *command, const struct txn
     TL_ASSERT(op->type != COMMAND_TXN);
     return (struct command){
         .type = op->type,
+        .format = command->format,
         .value_is_json = op->value_is_json,
         .increment = op->increment,
         .origin = command->origin,

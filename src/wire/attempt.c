@@ -2,6 +2,8 @@
 
 #include "trilith/wire/attempt.h"
 
+#include "trilith/wire/formats.h"
+
 #define STEP_HEAD_BYTES (ATTEMPT_ID_BYTES + 4u)
 #define VERDICT_HEAD_BYTES 20u
 #define VOTE_HEAD_BYTES 12u
@@ -12,6 +14,8 @@
 #define ITEM_AT_VALUE_BYTES_MAX 36u
 #define ITEM_AT_WRITERS 40u
 #define ITEM_AT_BRANCH 44u
+#define ITEM_AT_FORMAT 45u
+#define ITEM_AT_AUTHOR_BYTES 46u
 #define TABLETS_ALL (((UINT32_C(1) << TABLETS_COUNT) - 1) << 1)
 
 uint32_t txn_tablets(const struct txn *txn)
@@ -233,9 +237,13 @@ void attempt_item_encode(const struct attempt_item *item, uint8_t *out_bytes)
     put_u32(out_bytes + ITEM_AT_HOME, item->home);
     put_u32(out_bytes + ITEM_AT_VALUE_BYTES_MAX, item->value_bytes_max);
     put_u32(out_bytes + ITEM_AT_WRITERS, item->writers);
-    put_u32(out_bytes + ITEM_AT_BRANCH, item->branch);
-    if (item->part.count > 0)
-        memcpy(out_bytes + ATTEMPT_ITEM_HEAD_BYTES, item->part.data, item->part.count);
+    out_bytes[ITEM_AT_BRANCH] = (uint8_t)item->branch;
+    out_bytes[ITEM_AT_FORMAT] = item->format;
+    put_u16(out_bytes + ITEM_AT_AUTHOR_BYTES, (uint16_t)item->author.count);
+
+    uint8_t *rest = out_bytes + ATTEMPT_ITEM_HEAD_BYTES;
+    if (item->author.count > 0) memcpy(rest, item->author.data, item->author.count);
+    if (item->part.count > 0) memcpy(rest + item->author.count, item->part.data, item->part.count);
 
     struct bytes whole = bytes_make(out_bytes, attempt_item_bytes(item));
     put_u64(out_bytes + ITEM_AT_CHECKSUM, hash_checksum(bytes_skip(whole, ITEM_AT_INDEX)));
@@ -244,9 +252,13 @@ void attempt_item_encode(const struct attempt_item *item, uint8_t *out_bytes)
 static bool item_is_valid(const struct attempt_item *item)
 {
     if (item->id.start_us >= ATTEMPT_START_LIMIT) return false;
+    if (item->format == 0 ? item->author.count > 0
+                          : item->format < FORMATS_AUTHORS || item->format > FORMATS_NEWEST) {
+        return false;
+    }
     if (item->kind == ENV_KEY_COMMIT) {
-        return item->part.count == 0 && item->branch <= TXN_ELSE && item->writers != 0 &&
-               (item->writers & ~TABLETS_ALL) == 0;
+        return item->format == 0 && item->part.count == 0 && item->branch <= TXN_ELSE &&
+               item->writers != 0 && (item->writers & ~TABLETS_ALL) == 0;
     }
     struct txn *part = decode_part(item->part);
     bool is_valid = part != NULL && item->home >= 1 && item->home <= TABLETS_COUNT;
@@ -264,6 +276,10 @@ enum tl_err attempt_item_decode(struct bytes env_key, struct bytes value,
         return TL_ERR_CORRUPT;
     }
 
+    struct bytes rest = bytes_skip(value, ATTEMPT_ITEM_HEAD_BYTES);
+    size_t author_bytes = get_u16(value.data + ITEM_AT_AUTHOR_BYTES);
+    if (author_bytes > TL_MIN(rest.count, AUTHOR_BYTES_MAX)) return TL_ERR_CORRUPT;
+
     *out_item = (struct attempt_item){
         .kind = (enum env_key_kind)env_key.data[0],
         .id = attempt_id_get(env_key.data + 1),
@@ -271,8 +287,10 @@ enum tl_err attempt_item_decode(struct bytes env_key, struct bytes value,
         .index = get_u64(value.data + ITEM_AT_INDEX),
         .origin = get_u64(value.data + ITEM_AT_ORIGIN),
         .value_bytes_max = get_u32(value.data + ITEM_AT_VALUE_BYTES_MAX),
-        .part = bytes_skip(value, ATTEMPT_ITEM_HEAD_BYTES),
-        .branch = (enum txn_branch)get_u32(value.data + ITEM_AT_BRANCH),
+        .format = value.data[ITEM_AT_FORMAT],
+        .author = bytes_make(rest.data, author_bytes),
+        .part = bytes_skip(rest, author_bytes),
+        .branch = (enum txn_branch)value.data[ITEM_AT_BRANCH],
         .writers = get_u32(value.data + ITEM_AT_WRITERS),
     };
     return item_is_valid(out_item) ? TL_OK : TL_ERR_CORRUPT;

@@ -9,13 +9,16 @@
 #define TYPE_AT 1u /* offset in the payload, like the other *_AT constants */
 #define FLAGS_AT 3u
 #define RECORDS_MAX_AT 16u
+#define FORMAT_AT 20u
+#define AUTHOR_BYTES_AT 21u
 #define BY_AT 32u
 #define COMMAND_FORMAT 1u
 #define HEAD_BYTES 56u
+#define CLOCK_BYTES 8u  /* after the head, in a command that has a format */
 #define TIMED_BYTES 32u /* size of the timing fields, excluding the caller's name */
-#define HEAD_BYTES_MAX                                                                          \
-    (HEAD_BYTES + TIMED_BYTES + LEASE_OWNER_BYTES_MAX + 4u + PARTNERS_BYTES_MAX + KEYED_BYTES + \
-     SEQUENCE_BYTES + NONCE_BYTES)
+#define HEAD_BYTES_MAX                                                                        \
+    (HEAD_BYTES + CLOCK_BYTES + AUTHOR_BYTES_MAX + TIMED_BYTES + LEASE_OWNER_BYTES_MAX + 4u + \
+     PARTNERS_BYTES_MAX + KEYED_BYTES + SEQUENCE_BYTES + NONCE_BYTES)
 /* size of the optional idempotency key hash and fingerprint */
 #define KEYED_BYTES (2u * HASH_BYTES)
 #define SEQUENCE_BYTES 8u /* after these, in a session */
@@ -155,6 +158,13 @@ static bool enums_are_valid(const struct command *command)
     return command->type != COMMAND_COMPACT;
 }
 
+static bool format_is_valid(const struct command *command)
+{
+    if (command->format == 0) return command->author.count == 0 && command->clock_us == 0;
+    return command->format >= FORMATS_AUTHORS && command->format <= FORMATS_NEWEST &&
+           command->author.count <= AUTHOR_BYTES_MAX && command->clock_us <= COMMAND_CLOCK_US_MAX;
+}
+
 static bool session_is_valid(const struct command *command)
 {
     if (command->has_idempotency_key &&
@@ -279,23 +289,28 @@ static void read_timing(struct reader *reader, struct command *command)
     if (flags > CALLER_FLAGS_ALL) reader->failed = true;
 }
 
+static size_t encoded_bytes(const struct command *command)
+{
+    size_t bytes = HEAD_BYTES + (command->has_idempotency_key ? KEYED_BYTES : 0);
+    if (command->format != 0) bytes += CLOCK_BYTES + command->author.count;
+    if (command->sequence != 0) bytes += SEQUENCE_BYTES;
+    if (command->nonce != 0) bytes += NONCE_BYTES;
+    if (command->is_timed) {
+        bytes += TIMED_BYTES + command->caller.count;
+        if (command->partners.count > 0) bytes += sizeof(uint32_t) + command->partners.count;
+    }
+    return bytes + command->key.count + command->content_type.count + command->value.count;
+}
+
 struct buf *command_encode(const struct command *command)
 {
     TL_ASSERT(lengths_are_valid(command));
     TL_ASSERT(enums_are_valid(command));
     TL_ASSERT(timing_is_valid(command));
     TL_ASSERT(session_is_valid(command));
+    TL_ASSERT(format_is_valid(command));
 
-    size_t head_bytes = HEAD_BYTES + (command->has_idempotency_key ? KEYED_BYTES : 0);
-    if (command->sequence != 0) head_bytes += SEQUENCE_BYTES;
-    if (command->nonce != 0) head_bytes += NONCE_BYTES;
-    if (command->is_timed) {
-        head_bytes += TIMED_BYTES + command->caller.count;
-        if (command->partners.count > 0) head_bytes += sizeof(uint32_t) + command->partners.count;
-    }
-    struct buf *entry =
-        entry_create(ENTRY_COMMAND, head_bytes + command->key.count + command->content_type.count +
-                                        command->value.count);
+    struct buf *entry = entry_create(ENTRY_COMMAND, encoded_bytes(command));
     entry->count = ENTRY_HEADER_BYTES;
 
     write_u8(entry, COMMAND_FORMAT);
@@ -314,12 +329,18 @@ struct buf *command_encode(const struct command *command)
     write_u32(entry, (uint32_t)command->value.count);
     write_u32(entry, command->value_bytes_max);
     write_u32(entry, command->records_max);
-    write_u32(entry, 0);
+    write_u8(entry, command->format);
+    write_u8(entry, (uint8_t)command->author.count);
+    write_u16(entry, 0);
     write_u64(entry, command->condition_revision);
     write_u64(entry, command->raw_operand);
     write_u64(entry, command->origin);
     write_u64(entry, command->causal_token_us);
 
+    if (command->format != 0) {
+        write_u64(entry, command->clock_us);
+        write_bytes(entry, command->author);
+    }
     if (command->is_timed) write_timing(entry, command);
     if (command->has_idempotency_key) {
         uint8_t keyed[KEYED_BYTES];
@@ -351,12 +372,33 @@ void command_set_stamp(struct buf *entry, uint64_t stamp_us)
     uint8_t *payload = entry->data + ENTRY_HEADER_BYTES;
     TL_ASSERT((payload[FLAGS_AT] & FLAG_TIMED) != 0);
     TL_ASSERT(stamp_us < LEASE_TIME_LIMIT);
-    put_u64(payload + HEAD_BYTES, stamp_us);
+    size_t format_bytes = payload[FORMAT_AT] != 0 ? CLOCK_BYTES + payload[AUTHOR_BYTES_AT] : 0;
+    put_u64(payload + HEAD_BYTES + format_bytes, stamp_us);
+}
+
+void command_set_format(struct command *command, uint64_t formats, struct bytes author)
+{
+    if (formats < FORMATS_AUTHORS) return;
+    command->format = (uint8_t)formats;
+    command->author = author;
+}
+
+void command_set_clock(struct buf *entry, uint64_t clock_us)
+{
+    uint8_t *payload = entry->data + ENTRY_HEADER_BYTES;
+    TL_ASSERT(payload[FORMAT_AT] != 0);
+    put_u64(payload + HEAD_BYTES, TL_MIN(clock_us, COMMAND_CLOCK_US_MAX));
 }
 
 enum command_type command_type_of(struct bytes payload)
 {
     return (enum command_type)(payload.count > TYPE_AT ? payload.data[TYPE_AT] : 0);
+}
+
+uint8_t command_format_of(struct bytes payload)
+{
+    TL_ASSERT(payload.count >= HEAD_BYTES);
+    return payload.data[FORMAT_AT];
 }
 
 enum tl_err command_decode(struct bytes payload, struct command *out_command)
@@ -372,7 +414,9 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     uint32_t value_bytes = read_u32(&reader);
     command.value_bytes_max = read_u32(&reader);
     command.records_max = read_u32(&reader);
-    uint32_t zero = read_u32(&reader);
+    command.format = read_u8(&reader);
+    uint8_t author_bytes = read_u8(&reader);
+    uint16_t zero = read_u16(&reader);
     command.condition_revision = read_u64(&reader);
     command.raw_operand = read_u64(&reader);
     command.origin = read_u64(&reader);
@@ -388,6 +432,8 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.is_compound = (flags & FLAG_COMPOUND) != 0;
     command.has_records = (flags & FLAG_RECORDS) != 0;
 
+    if (command.format != 0) command.clock_us = read_u64(&reader);
+    command.author = read_bytes(&reader, author_bytes);
     if (command.is_timed) read_timing(&reader, &command);
     if (command.has_idempotency_key) {
         struct bytes keyed = read_bytes(&reader, KEYED_BYTES);
@@ -412,7 +458,8 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
 
     /* The body comes last, because its checks rely on a known type and valid lengths. */
     if (!reader_is_done(&reader) || !lengths_are_valid(&command) || !enums_are_valid(&command) ||
-        !timing_is_valid(&command) || !session_is_valid(&command) || !body_is_valid(&command)) {
+        !timing_is_valid(&command) || !session_is_valid(&command) || !format_is_valid(&command) ||
+        !body_is_valid(&command)) {
         return TL_ERR_INVALID;
     }
     *out_command = command;
@@ -425,7 +472,7 @@ bool command_is_enabled(const struct command *command, uint64_t formats)
     if (formats >= FORMATS_NEWEST) return true;
     if (formats == FORMATS_NONE) formats = FORMATS_OLDEST;
 
-    uint32_t first_format = command_row(command->type)->first_format;
+    uint32_t first_format = TL_MAX(command_row(command->type)->first_format, command->format);
     struct txn *txn = txn_of_command(command);
     if (txn != NULL) first_format = TL_MAX(first_format, txn_traits(txn).first_format);
     txn_destroy(txn);

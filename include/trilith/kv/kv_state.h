@@ -58,7 +58,7 @@ struct intent_source {
 
 /* An intent or a commit record in memory. */
 struct kv_attempt {
-    struct attempt_item item; /* without the part */
+    struct attempt_item item; /* without the author and the part */
     /* The next three fields belong to the caller, which recovers abandoned attempts; initially
      * 0. */
     struct intent_source source;

@@ -98,8 +98,10 @@ struct attempt_item {
     /* The fields of an intent. */
     raft_group home;
     raft_index index; /* the index of the COMMAND_PREPARE */
-    uint64_t origin;  /* this field and the next are those of the COMMAND_PREPARE */
+    uint64_t origin;  /* this field and the next three are those of the COMMAND_PREPARE */
     uint32_t value_bytes_max;
+    uint8_t format;
+    struct bytes author;
     struct bytes part;
     /* The fields of a commit record. */
     enum txn_branch branch;
@@ -111,7 +113,7 @@ struct bytes attempt_key_make(enum env_key_kind kind, struct attempt_id id,
                               uint8_t space[ATTEMPT_KEY_BYTES]);
 static inline size_t attempt_item_bytes(const struct attempt_item *item)
 {
-    return ATTEMPT_ITEM_HEAD_BYTES + item->part.count;
+    return ATTEMPT_ITEM_HEAD_BYTES + item->author.count + item->part.count;
 }
 /* Encodes the item's value. out_bytes must have space for attempt_item_bytes(). */
 void attempt_item_encode(const struct attempt_item *item, uint8_t *out_bytes);

@@ -15,11 +15,15 @@
 
 #define IDEMPOTENCY_KEY_BYTES_MAX 64u
 #define SEQUENCE_MAX ((uint64_t)INT64_MAX)
+#define COMMAND_CLOCK_US_MAX (UINT64_C(1) << 58) /* about the year 11000 */
 #define TXN_BYTES_MAX (1024u * 1024u)
 #define TXN_EXTENDED_BYTES_MAX (2u * 1024u * 1024u)
 
 #define RENEW_LEASES_MAX 256u /* the most leases that one COMMAND_RENEW lists */
 #define RENEW_NOT_OWNER (-1)  /* the result for a listed lease of another access token */
+
+/* An author is the name of a token, or that name and a certificate's name in parentheses. */
+#define AUTHOR_BYTES_MAX (2u * LEASE_OWNER_BYTES_MAX + 3u)
 
 #define PARTNERS_BYTES_MAX (56u * 1024u) /* fits into an entry beside the largest value */
 
@@ -32,6 +36,11 @@ enum command_condition {
 
 struct command {
     enum command_type type;
+    /* The format version whose rules apply to the command, or 0 below FORMATS_AUTHORS. With 0,
+     * `author` is empty and clock_us is 0. None of the three fields is part of the fingerprint. */
+    uint8_t format;
+    struct bytes author; /* who has sent the request; empty if anonymous; <= AUTHOR_BYTES_MAX */
+    uint64_t clock_us;   /* the leader's wall clock; see command_set_clock() */
     enum command_condition condition;
     uint64_t condition_revision;
     bool value_is_json; /* true if `value` has been validated as a single JSON text */
@@ -92,9 +101,16 @@ void command_set_records_max(struct buf *entry, uint32_t records_max);
 /* Sets stamp_us in the entry of a command with is_timed, before the entry is proposed. stamp_us
  * must be below LEASE_TIME_LIMIT. */
 void command_set_stamp(struct buf *entry, uint64_t stamp_us);
+/* Gives the command the newest format that a cluster or group with the version `formats` allows,
+ * and the author if that format has one. */
+void command_set_format(struct command *command, uint64_t formats, struct bytes author);
+/* Sets clock_us in the entry of a command that has a format, before the entry is proposed. */
+void command_set_clock(struct buf *entry, uint64_t clock_us);
 /* Returns the type byte of a command without checking the command, or 0 if the payload is too
  * short. */
 enum command_type command_type_of(struct bytes payload);
+/* Returns the `format` of a valid command. */
+uint8_t command_format_of(struct bytes payload);
 
 /* Returns how many leases a COMMAND_RENEW names, and the id of one of them. */
 static inline uint32_t renew_count(const struct command *command)

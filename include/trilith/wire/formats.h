@@ -14,11 +14,12 @@
 /* These numbers are stored, and must not change. The versions 7 and 8 are closed. */
 #define FORMATS_NONE 0u   /* a directory or table that has neither entry 1 nor a snapshot yet */
 #define FORMATS_OLDEST 7u /* the oldest version that this program reads */
-#define FORMATS_NEWEST 8u /* the version of a new cluster */
+#define FORMATS_NEWEST 9u /* the version of a new cluster */
 #define FORMATS_MAX 255u  /* the largest version that the encodings can represent */
 
 #define FORMATS_REDO 8u /* the first version with redo records and partial drains in the log */
 #define FORMATS_KEEPALIVES 8u /* the first version that sends keepalives to its peers */
+#define FORMATS_AUTHORS 9u    /* the first version whose commands have a format, author and clock */
 
 /* The version that a peer must know, because an upgrade must not skip a version. */
 #define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)

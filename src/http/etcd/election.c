@@ -37,6 +37,7 @@ struct ticket {
     /* the key before the own key at the last search, if any, and its create revision */
     struct buf *predecessor;
     uint64_t predecessor_revision;
+    struct buf *author;
 };
 
 struct contender {
@@ -53,12 +54,14 @@ static void ticket_destroy(struct ticket *ticket)
 {
     buf_release(ticket->key);
     buf_release(ticket->predecessor);
+    buf_release(ticket->author);
     free(ticket);
 }
 
 static enum tl_err write_ticket(struct ticket *ticket, struct command *command)
 {
     command->origin = node_self(ticket->node);
+    command_set_format(command, node_formats(ticket->node), buf_bytes(ticket->author));
     ticket->write = (struct node_write){
         .group = NODE_DATA_GROUP,
         .entry = command_encode(command),
@@ -273,13 +276,15 @@ static void put_key(struct etcd_call *call, int64_t lease)
     queue->own = bytes_make(own, prefix.count + count);
 
     contender->lease = (uint64_t)lease;
+    char author[AUTHOR_BYTES_MAX + 1];
     contender->ticket = malloc(sizeof *contender->ticket);
     TL_ASSERT(contender->ticket != NULL);
     *contender->ticket = (struct ticket){.node = exchange->server->node,
                                          .pump = exchange->server->pump,
                                          .timeout_ns = exchange->server->options.request_timeout_ns,
                                          .contender = contender,
-                                         .key = buf_copy(queue->own)};
+                                         .key = buf_copy(queue->own),
+                                         .author = buf_copy(exchange_author(exchange, author))};
 
     exchange->on_cancel = withdraw;
     exchange_wait_begin(exchange, EXCHANGE_HANDLING);

@@ -345,6 +345,21 @@ struct bytes exchange_caller_name(const struct exchange *exchange)
     return exchange->caller != NULL ? bytes_of(exchange->caller->name) : bytes_make(NULL, 0);
 }
 
+/* Many clients share the token for any certificate, so its name alone would not tell them apart. */
+struct bytes exchange_author(const struct exchange *exchange, char space[AUTHOR_BYTES_MAX + 1])
+{
+    const struct stored_token *caller = exchange->caller;
+    const char *name;
+    if (caller == NULL || !caller->token.is_any_certificate || exchange->request.tls == NULL ||
+        credentials_client_name(exchange->server->options.credentials, exchange->request.tls,
+                                &name) != CERTIFICATE_NAMED ||
+        !token_name_is_valid(bytes_of(name))) {
+        return exchange_caller_name(exchange);
+    }
+    (void)text_format(space, AUTHOR_BYTES_MAX + 1, "%s (%s)", caller->name, name);
+    return bytes_of(space);
+}
+
 uint16_t exchange_tenant(const struct exchange *exchange)
 {
     return exchange->caller != NULL && !http_is_open(exchange->server) ? exchange->caller->tenant

@@ -692,6 +692,8 @@ enum refusal exchange_identify_again(struct exchange *exchange);
 enum refusal exchange_check_again(struct exchange *exchange, const struct scan_range *range);
 /* Returns the name of the caller's token, which is empty for an anonymous caller. */
 struct bytes exchange_caller_name(const struct exchange *exchange);
+/* Returns the author of the caller's writes, which may point into `space`. */
+struct bytes exchange_author(const struct exchange *exchange, char space[AUTHOR_BYTES_MAX + 1]);
 /* Returns the tenant (frame.h) of the caller's requests, which is 0 in an open cluster. */
 uint16_t exchange_tenant(const struct exchange *exchange);
 /* Returns the hash of an Idempotency-Key, which is different for each token. */

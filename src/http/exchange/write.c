@@ -78,7 +78,8 @@ static void submit(struct exchange *exchange, enum tl_err err)
 static void start_write(struct exchange *exchange, const struct command *command,
                         bool may_be_repeated, exchange_on_written on_written)
 {
-    if (!command_is_enabled(command, node_formats(exchange->server->node))) {
+    uint32_t formats = node_formats(exchange->server->node);
+    if (!command_is_enabled(command, formats)) {
         respond_failure(exchange, http_has_cluster(exchange->server)
                                       ? failure_of_refusal(REFUSAL_NOT_ENABLED)
                                       : failure_of_err(TL_ERR_STARTING));
@@ -88,11 +89,14 @@ static void start_write(struct exchange *exchange, const struct command *command
     TL_ASSERT(exchange->is_authorized);
     exchange->on_written = on_written;
     exchange->command_type = command->type;
+    char author[AUTHOR_BYTES_MAX + 1];
+    struct command sent = *command;
+    command_set_format(&sent, formats, exchange_author(exchange, author));
     bool spans_tablets = exchange->family == FAMILY_TXN && exchange->group == GROUP_NONE;
     exchange->write = (struct node_write){
         .group = spans_tablets ? NODE_ACROSS_TABLETS : exchange->group,
         .tenant = exchange_tenant(exchange),
-        .entry = command_encode(command),
+        .entry = command_encode(&sent),
         .deadline_ns = exchange_deadline(exchange),
         .causal_token_us = command->causal_token_us,
         .may_resend = may_be_repeated,

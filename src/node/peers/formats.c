@@ -33,6 +33,23 @@ bool node_group_propose_mark(struct node_group *group)
     return false;
 }
 
+/* A command without a format comes from a node that has not applied the mark yet, or from this
+ * node's own work, so it is rare or small. */
+void node_group_stamp_clock(const struct node_group *group, struct buf **entry, uint64_t clock_us)
+{
+    if (command_format_of(entry_payload(*entry)) == 0) {
+        if (group->state.group.formats < FORMATS_AUTHORS) return;
+        struct command command;
+        enum tl_err err = command_decode(entry_payload(*entry), &command);
+        TL_ASSERT(err == TL_OK);
+        command_set_format(&command, group->state.group.formats, bytes_make(NULL, 0));
+        struct buf *old = *entry;
+        *entry = command_encode(&command);
+        buf_release(old);
+    }
+    command_set_clock(*entry, clock_us);
+}
+
 void node_group_copy_mark(struct node_group *group)
 {
     struct node *node = group->node;

@@ -237,6 +237,9 @@ uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer
 /* Proposes a mark with the cluster's format version in a group that this node leads. Returns false
  * if the core refuses the entry. */
 bool node_group_propose_mark(struct node_group *group);
+/* Writes the leader's wall clock into a command that is about to be proposed. Replaces the entry
+ * if the group has FORMATS_AUTHORS but the command has no format yet. */
+void node_group_stamp_clock(const struct node_group *group, struct buf **entry, uint64_t clock_us);
 /* Proposes an entry that raises the group's format version to the cluster's, if it is lower and
  * this node leads the group. */
 void node_group_copy_mark(struct node_group *group);

@@ -240,6 +240,7 @@ static void send_step(struct part *part, struct command command, struct attempt_
     step.id = coordinator->id;
     struct buf *value = attempt_step_encode(command.type, &step);
     command.value = buf_bytes(value);
+    command.format = coordinator->command.format;
     part->write = (struct node_write){
         .group = part->write.group,
         .tenant = may_resend ? 0 : coordinator->tenant, /* no share limits the end of a lock */
@@ -302,6 +303,7 @@ static void send_prepare(struct coordinator *coordinator)
     if (!coordinator->is_ordered && coordinator->parts_count > 2) wait = PREPARE_WAITS_NEVER;
     send_step(part,
               (struct command){.type = COMMAND_PREPARE,
+                               .author = coordinator->command.author,
                                .origin = coordinator->command.origin,
                                .value_bytes_max = coordinator->command.value_bytes_max},
               (struct attempt_step){.home = home_of(coordinator)->write.group,

@@ -130,7 +130,9 @@ static void propose_tick(struct node_group *group)
     struct group_expiry *expiry = &group->expiry;
     struct buf *entry = command_encode(&(struct command){.type = COMMAND_TICK, .is_timed = true});
     node_group_stamp(group, entry);
-    uint64_t time_us = node_group_time_us(group, node_clock_us(node));
+    uint64_t clock_us = node_clock_us(node);
+    node_group_stamp_clock(group, &entry, clock_us);
+    uint64_t time_us = node_group_time_us(group, clock_us);
     raft_term term;
     if (raft_propose(group->raft, entry, time_us, &expiry->tick_index, &term) != TL_OK) {
         buf_release(entry); /* the proposal was refused; the event loop tries again later */

@@ -622,6 +622,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     if (!choose_time(group, write, command->causal_token_us, &time_us)) return;
     node_stamp_records(node, write->entry, command, records_allowed);
     if (command->is_timed) node_group_stamp(group, write->entry);
+    node_group_stamp_clock(group, &write->entry, proposing->time_us);
     raft_index index = 0;
     raft_term term = 0;
     err = raft_propose(group->raft, write->entry, time_us, &index, &term);
