@@ -10,6 +10,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/store/table_sums.h"
 #include "trilith/wire/formats.h"
 
@@ -306,8 +307,7 @@ static enum tl_err accept_chunk(struct stream *stream, struct bytes source,
 struct backup_writer *backup_writer_create(FILE *out, const struct backup_head *head)
 {
     TL_ASSERT(head_is_valid(head));
-    struct backup_writer *writer = calloc(1, sizeof *writer);
-    TL_ASSERT(writer != NULL);
+    struct backup_writer *writer = xcalloc(1, sizeof *writer);
     writer->stream.file = out;
     writer->stream.hash = sha_create();
     writer->stream.summary.head = *head;
@@ -444,8 +444,7 @@ enum tl_err backup_writer_finish(struct backup_writer *writer)
 
 struct backup_reader *backup_reader_create(FILE *in)
 {
-    struct backup_reader *reader = calloc(1, sizeof *reader);
-    TL_ASSERT(reader != NULL);
+    struct backup_reader *reader = xcalloc(1, sizeof *reader);
     reader->stream.file = in;
     reader->stream.hash = sha_create();
     reader->chunk = buf_create(SNAPSHOT_CHUNK_BYTES_MAX);

@@ -9,11 +9,11 @@
 #include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include "replay_taint.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/current_entry.h"
 #include "trilith/base/progress.h"
 #include "trilith/store/log_store.h"
@@ -142,8 +142,7 @@ static struct bytes read_value(const struct replay *replay, const char *key)
 static void read_group_0(const struct replay *replay)
 {
     if (replay->rows == NULL || kv_table_begin(replay->rows) != TL_OK) return;
-    struct placement *placement = malloc(sizeof *placement);
-    TL_ASSERT(placement != NULL);
+    struct placement *placement = xmalloc(sizeof *placement);
     if (placement_decode(read_value(replay, PLACEMENT_KEY), placement) == TL_OK) {
         record_genesis(replay->result, &placement->genesis);
         if (replay->result->placement != NULL) *replay->result->placement = *placement;
@@ -522,8 +521,7 @@ enum tl_err replay_open(const char *dir, const struct snapshot_info *info,
                         size_t memtable_bytes_max, struct tl_fault *fault,
                         struct replay **out_replay)
 {
-    struct replay *replay = *out_replay = calloc(1, sizeof *replay);
-    TL_ASSERT(replay != NULL);
+    struct replay *replay = *out_replay = xcalloc(1, sizeof *replay);
     replay->group = info->group;
     replay->fault = fault;
     replay->info.conf = buf_copy(bytes_make(info->conf, info->conf_bytes));

@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/kv/kv_state.h"
 
 struct commit {
@@ -43,8 +44,7 @@ void restore_intents_add(struct restore_intents *intents, struct bytes env_key, 
         return;
     }
 
-    intents->all = reallocarray(intents->all, intents->count + 1, sizeof intents->all[0]);
-    TL_ASSERT(intents->all != NULL);
+    intents->all = xreallocarray(intents->all, intents->count + 1, sizeof intents->all[0]);
     struct open_intent *intent = &intents->all[intents->count++];
     *intent = (struct open_intent){.item = item, .part = buf_copy(item.part), .state = *state};
     intent->item.part = buf_bytes(intent->part);
@@ -57,8 +57,7 @@ static struct locked_row *find_row(struct open_intent *intent, struct bytes env_
     struct locked_row **at = &intent->rows;
     while (*at != NULL && !bytes_equal(buf_bytes((*at)->env_key), env_key)) at = &(*at)->next;
     if (*at == NULL) {
-        *at = calloc(1, sizeof **at);
-        TL_ASSERT(*at != NULL);
+        *at = xcalloc(1, sizeof **at);
         (*at)->env_key = buf_copy(env_key);
     }
     return *at;

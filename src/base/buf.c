@@ -2,13 +2,12 @@
 
 #include "trilith/base/buf.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 struct buf *buf_create(size_t capacity)
 {
     TL_ASSERT(capacity <= BUF_BYTES_MAX);
-    struct buf *buf = malloc(sizeof *buf + capacity);
-    TL_ASSERT(buf != NULL);
+    struct buf *buf = xmalloc(sizeof *buf + capacity);
     *buf = (struct buf){.refs_count = 1, .capacity = (uint32_t)capacity};
     return buf;
 }

@@ -12,7 +12,8 @@ libbase_a_SOURCES = src/base/address.c src/base/assert.c src/base/buf.c src/base
     src/base/directory.c include/trilith/base/directory.h include/trilith/base/decimal.h \
     src/base/size.c include/trilith/base/size.h \
     src/base/base64.c include/trilith/base/base64.h \
-    include/trilith/base/address.h include/trilith/base/assert.h include/trilith/base/buf.h \
+    include/trilith/base/address.h include/trilith/base/alloc.h \
+    include/trilith/base/assert.h include/trilith/base/buf.h \
     include/trilith/base/codec.h include/trilith/base/crash_point.h include/trilith/base/error.h \
     include/trilith/base/fault_command.h include/trilith/base/hash.h \
     include/trilith/base/histogram.h include/trilith/base/list.h include/trilith/base/log.h include/trilith/base/prng.h \

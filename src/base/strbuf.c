@@ -2,8 +2,8 @@
 
 #include <stdarg.h>
 #include <stdio.h>
-#include <stdlib.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/base/ascii.h"
 #include "trilith/base/strbuf.h"
 
@@ -14,9 +14,7 @@ static void reserve(struct strbuf *text, size_t more)
     size_t needed = text->count + more + 1;
     if (needed <= text->capacity) return;
     size_t capacity = TL_MAX(text->capacity * 2, TL_MAX(needed, CAPACITY_MIN));
-    uint8_t *data = realloc(text->data, capacity);
-    TL_ASSERT(data != NULL);
-    text->data = data;
+    text->data = xrealloc(text->data, capacity);
     text->capacity = capacity;
 }
 

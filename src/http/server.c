@@ -16,9 +16,10 @@
 #include "overview/overview.h"
 #include "status/metrics.h"
 
-#include <stdlib.h>
 #include <sys/socket.h>
 #include <unistd.h>
+
+#include "trilith/base/alloc.h"
 
 #define NS_PER_MS 1000000u
 #define CLOSE_MARGIN_MS 1000u
@@ -189,8 +190,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     TL_ASSERT(options->connections_max > 0);
     TL_ASSERT(options->held_bytes_max > 0);
 
-    struct http_server *server = calloc(1, sizeof *server);
-    TL_ASSERT(server != NULL);
+    struct http_server *server = xcalloc(1, sizeof *server);
     server->magic = HTTP_SERVER_MAGIC;
     server->options = *options;
     server->loop = loop;

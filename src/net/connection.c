@@ -13,8 +13,9 @@
 #include "net_internal.h"
 
 #include <netinet/tcp.h>
-#include <stdlib.h>
 #include <sys/socket.h>
+
+#include "trilith/base/alloc.h"
 
 #define TCP_KEEPALIVE_S 1
 
@@ -60,8 +61,7 @@ struct peer_connection *connection_create(struct transport *transport,
 {
     TL_ASSERT(!transport->is_closing);
 
-    struct peer_connection *connection = calloc(1, sizeof *connection);
-    TL_ASSERT(connection != NULL);
+    struct peer_connection *connection = xcalloc(1, sizeof *connection);
     connection->magic = CONNECTION_MAGIC;
     connection->purpose = purpose;
     connection->transport = transport;
@@ -69,8 +69,7 @@ struct peer_connection *connection_create(struct transport *transport,
 
     for (uint32_t i = 0; i < CONNECTION_LANES_COUNT; i++) {
         struct lane *lane = &connection->lanes[i];
-        lane->frames = malloc(PUMP_QUEUE_FRAMES_MAX * sizeof lane->frames[0]);
-        TL_ASSERT(lane->frames != NULL);
+        lane->frames = xmalloc(PUMP_QUEUE_FRAMES_MAX * sizeof lane->frames[0]);
     }
 
     int rc = uv_timer_init(transport->loop, &connection->deadline);
@@ -257,8 +256,7 @@ void connection_silence(struct peer_connection *connection)
 void connection_reserve(struct peer_connection *connection, size_t capacity)
 {
     if (connection->received_capacity >= capacity) return;
-    connection->received = realloc(connection->received, capacity);
-    TL_ASSERT(connection->received != NULL);
+    connection->received = xrealloc(connection->received, capacity);
     connection->received_capacity = capacity;
 }
 

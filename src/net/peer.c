@@ -28,7 +28,7 @@
 
 #include "net_internal.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 static void peer_check(const struct peer *peer)
 {
@@ -118,8 +118,7 @@ static void link_try_later(struct link *link)
 
 struct peer *peer_create(struct transport *transport, const struct member *member)
 {
-    struct peer *peer = calloc(1, sizeof *peer);
-    TL_ASSERT(peer != NULL);
+    struct peer *peer = xcalloc(1, sizeof *peer);
     peer->transport = transport;
     peer->member = *member;
     peer->id = store_id_raft(&member->store_id);

@@ -16,8 +16,7 @@
 
 #include "net_internal.h"
 
-#include <stdlib.h>
-
+#include "trilith/base/alloc.h"
 #include "trilith/net/faults.h"
 
 static void pump_check(const struct pump *pump)
@@ -88,8 +87,7 @@ static void workers_init(struct pump *pump)
 static struct pump *pump_create(struct uv_loop_s *loop)
 {
     /* The struct is zeroed, because a libuv handle whose data is NULL counts as not open. */
-    struct pump *pump = calloc(1, sizeof *pump);
-    TL_ASSERT(pump != NULL);
+    struct pump *pump = xcalloc(1, sizeof *pump);
     pump->magic = PUMP_MAGIC;
     pump->loop = loop;
     pump->timer_fd = -1;

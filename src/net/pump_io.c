@@ -4,18 +4,17 @@
 #include "net_internal.h"
 
 #include <errno.h>
-#include <stdlib.h>
 #include <sys/random.h>
 #include <unistd.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/store/crash.h"
 
 static struct job *pump_job_acquire(struct pump *pump, enum job_kind kind)
 {
     struct job *job = pump->jobs_free;
     if (job == NULL) {
-        job = malloc(sizeof *job);
-        TL_ASSERT(job != NULL);
+        job = xmalloc(sizeof *job);
     } else {
         pump->jobs_free = job->next;
     }

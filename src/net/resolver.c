@@ -16,9 +16,9 @@
 
 #include "net_internal.h"
 
-#include <stdlib.h>
 #include <string.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/base/error.h"
 
 struct mailbox {
@@ -93,8 +93,7 @@ static void *lookup_main(void *context)
 
 static bool lookup_start(struct resolver *resolver, const struct endpoint *endpoint)
 {
-    struct lookup *lookup = calloc(1, sizeof *lookup);
-    TL_ASSERT(lookup != NULL);
+    struct lookup *lookup = xcalloc(1, sizeof *lookup);
     lookup->mailbox = resolver->mailbox;
     lookup->address = endpoint->address;
     memcpy(lookup->text, endpoint->text, sizeof lookup->text);
@@ -152,8 +151,7 @@ static struct endpoint *endpoint_create(struct resolver *resolver, const char *t
     if (address_parse(bytes_of(text), &address) != TL_OK) return NULL;
     if (resolver->endpoints_count == ENDPOINTS_MAX && !endpoint_evict(resolver)) return NULL;
 
-    struct endpoint *endpoint = calloc(1, sizeof *endpoint);
-    TL_ASSERT(endpoint != NULL);
+    struct endpoint *endpoint = xcalloc(1, sizeof *endpoint);
     (void)text_format(endpoint->text, sizeof endpoint->text, "%s", text);
     endpoint->address = address;
     union socket_address *literal = &endpoint->list.at[0];
@@ -233,8 +231,7 @@ static void on_lookups(uv_async_t *async)
 void resolver_open(struct transport *transport)
 {
     struct resolver *resolver = &transport->resolver;
-    struct mailbox *mailbox = calloc(1, sizeof *mailbox);
-    TL_ASSERT(mailbox != NULL);
+    struct mailbox *mailbox = xcalloc(1, sizeof *mailbox);
     int rc = pthread_mutex_init(&mailbox->lock, NULL);
     TL_ASSERT(rc == 0);
     rc = uv_async_init(transport->loop, &resolver->async, on_lookups);

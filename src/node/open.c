@@ -2,7 +2,7 @@
 
 #include "cluster/cluster.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 /* The tail counts toward the log's retention, so it takes only a small share of it. */
 #define LOG_TAIL_SHARE 32u
@@ -37,15 +37,6 @@ void node_options_init(struct node_options *options)
     };
 }
 
-static char *text_copy(const char *text)
-{
-    size_t bytes = strlen(text) + 1;
-    char *copy = malloc(bytes);
-    TL_ASSERT(copy != NULL);
-    memcpy(copy, text, bytes);
-    return copy;
-}
-
 static void copy_options(struct node *node, const struct node_options *options)
 {
     TL_ASSERT(options->seeds_count >= 1);
@@ -55,9 +46,9 @@ static void copy_options(struct node *node, const struct node_options *options)
     TL_ASSERT(options->heartbeat_interval_ns > 0);
     TL_ASSERT(options->digest_interval > 0);
     node->options = *options;
-    node->options.address = text_copy(options->address);
-    node->options.peer_address = text_copy(options->peer_address);
-    node->options.data_dir = text_copy(options->data_dir);
+    node->options.address = xstrdup(options->address);
+    node->options.peer_address = xstrdup(options->peer_address);
+    node->options.data_dir = xstrdup(options->data_dir);
     /* the initial member addresses are copied separately, by node_open() */
     node->options.seeds = NULL;
     node->options.join = NULL;
@@ -229,7 +220,7 @@ static void recover_peer_address(struct node *node)
 {
     const struct placement_member *found = placement_find(node->placement, node->self);
     if (found == NULL) return; /* this node is new, and not yet in its stored cluster layout */
-    char *known = text_copy(found->member.peer_address);
+    char *known = xstrdup(found->member.peer_address);
     free((char *)node->options.peer_address);
     node->options.peer_address = known;
 }
@@ -292,8 +283,7 @@ static void mark_at_open(struct node *node)
 enum tl_err node_open(const struct node_options *options, const struct node_io *io,
                       struct node **out_node, struct tl_fault *out_fault)
 {
-    struct node *node = calloc(1, sizeof *node);
-    TL_ASSERT(node != NULL);
+    struct node *node = xcalloc(1, sizeof *node);
     struct tl_fault fault;
     if (out_fault == NULL) out_fault = &fault;
 

@@ -37,7 +37,7 @@
 
 #include "raft_internal.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 static void check_monotone(struct raft *raft)
 {
@@ -139,8 +139,7 @@ static void create_check_options(const struct raft_options *options)
 struct raft *raft_create(const struct raft_options *options)
 {
     create_check_options(options);
-    struct raft *raft = calloc(1, sizeof *raft);
-    TL_ASSERT(raft != NULL);
+    struct raft *raft = xcalloc(1, sizeof *raft);
 
     raft->self = options->self;
     raft->group = options->group;
@@ -175,8 +174,7 @@ struct raft *raft_create(const struct raft_options *options)
 
     raft_ops_init(raft, options);
     raft_membership_init(raft, &options->conf);
-    raft->messages = calloc(RAFT_OUTPUT_MESSAGES_MAX, sizeof *raft->messages);
-    TL_ASSERT(raft->messages != NULL);
+    raft->messages = xcalloc(RAFT_OUTPUT_MESSAGES_MAX, sizeof *raft->messages);
 
     raft_update_evictable(raft);
     raft_check(raft);

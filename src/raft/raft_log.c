@@ -20,7 +20,7 @@
 
 #include "raft_internal.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 _Static_assert((RAFT_LOG_RING_ENTRIES & (RAFT_LOG_RING_ENTRIES - 1)) == 0, "masked, not divided");
 _Static_assert(RAFT_UNCOMMITTED_ENTRIES_MAX + RAFT_LOG_RESERVE_ENTRIES < RAFT_LOG_RING_ENTRIES,
@@ -61,8 +61,7 @@ void raft_log_init(struct raft_log *log, const struct raft_base *base, struct bu
         .cache_bytes_max = cache_bytes_max,
     };
 
-    log->ring = calloc(RAFT_LOG_RING_ENTRIES, sizeof *log->ring);
-    TL_ASSERT(log->ring != NULL);
+    log->ring = xcalloc(RAFT_LOG_RING_ENTRIES, sizeof *log->ring);
     for (uint32_t i = 0; i < entries_count; i++) {
         TL_ASSERT(entry_index(entries[i]) == log->first + i); /* (4) indexes are consecutive */
         if (i > 0) TL_ASSERT(entry_term(entries[i]) >= entry_term(entries[i - 1]));

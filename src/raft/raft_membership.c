@@ -17,7 +17,7 @@
 
 #include "raft_internal.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 static bool is_conf(const struct buf *entry)
 {
@@ -71,8 +71,7 @@ raft_index raft_quorum_index(const struct raft *raft, raft_index (*match)(const 
 static void grow_peers(struct raft *raft)
 {
     raft->peers_capacity = TL_MAX(2 * raft->peers_capacity, 4u);
-    raft->peers = realloc(raft->peers, raft->peers_capacity * sizeof *raft->peers);
-    TL_ASSERT(raft->peers != NULL);
+    raft->peers = xrealloc(raft->peers, raft->peers_capacity * sizeof *raft->peers);
 }
 
 static void add_peers(struct raft *raft, const raft_id *ids, uint32_t ids_count)

@@ -28,7 +28,7 @@
 
 #include "raft_internal.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 static struct raft_op *op_at(struct raft_ops *ops, uint32_t position)
 {
@@ -70,10 +70,8 @@ static void raft_ops_check(const struct raft *raft)
 void raft_ops_init(struct raft *raft, const struct raft_options *options)
 {
     struct raft_ops *ops = &raft->ops;
-    ops->pointers = calloc(RAFT_OP_POINTERS_MAX, sizeof *ops->pointers);
-    ops->after = calloc(RAFT_AFTER_MESSAGES_MAX, sizeof *ops->after);
-    TL_ASSERT(ops->pointers != NULL);
-    TL_ASSERT(ops->after != NULL);
+    ops->pointers = xcalloc(RAFT_OP_POINTERS_MAX, sizeof *ops->pointers);
+    ops->after = xcalloc(RAFT_AFTER_MESSAGES_MAX, sizeof *ops->after);
     ops->issued_last = options->last_index;
     ops->durable = options->last_index;
     ops->hard_issued = options->hard_state;

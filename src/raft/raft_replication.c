@@ -26,7 +26,7 @@
 
 #include "raft_internal.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 /* A probe (a single append that tests where a follower's log matches) of at most this size is
  * resent after half a heartbeat interval; a larger one only after an election timeout. */
@@ -514,8 +514,7 @@ static void send_append(struct raft *raft, struct raft_peer *peer, raft_index pr
 
     uint64_t bytes = 0;
     if (entries_count > 0) {
-        message.entries = malloc(entries_count * sizeof(struct buf *));
-        TL_ASSERT(message.entries != NULL);
+        message.entries = xmalloc(entries_count * sizeof(struct buf *));
         for (uint32_t i = 0; i < entries_count; i++) {
             message.entries[i] = buf_acquire(entries[i]);
             bytes += entries[i]->count;

@@ -5,11 +5,11 @@
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
-#include <stdlib.h>
 #include <sys/stat.h>
 #include <time.h>
 
 #include "authority.h"
+#include "trilith/base/alloc.h"
 
 #define PEER_CIPHER "TLS_AES_128_GCM_SHA256"
 
@@ -614,8 +614,7 @@ enum tl_err credentials_open(const struct credentials_options *options,
     TL_ASSERT((options->certificate_file == NULL) == (options->key_file == NULL));
     TL_ASSERT(options->hosts_count <= CREDENTIALS_HOSTS_MAX);
 
-    struct credentials *credentials = calloc(1, sizeof *credentials);
-    TL_ASSERT(credentials != NULL);
+    struct credentials *credentials = xcalloc(1, sizeof *credentials);
     credentials->options = *options;
     credentials->peers = create_peer_context();
     credentials->files[FILE_SECRET].path = options->secret_file;

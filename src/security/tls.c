@@ -12,6 +12,7 @@
 #include <openssl/x509v3.h>
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/base/address.h"
 
 #define CIPHERS_1_2 "ECDHE+AESGCM:ECDHE+CHACHA20"
@@ -128,8 +129,7 @@ struct tls *tls_create(SSL_CTX *context, bool is_server)
     int rc = CRYPTO_THREAD_run_once(&once, create_bio_method);
     TL_ASSERT(rc == 1);
 
-    struct tls *tls = calloc(1, sizeof *tls);
-    TL_ASSERT(tls != NULL);
+    struct tls *tls = xcalloc(1, sizeof *tls);
     tls->ssl = SSL_new(context);
     BIO *bio = BIO_new(bio_method);
     TL_ASSERT(tls->ssl != NULL && bio != NULL);
@@ -397,8 +397,7 @@ bool tls_add_trusted(X509_STORE *store, const char *pem)
 
 struct tls_trust *tls_trust_create(const char *pem)
 {
-    struct tls_trust *trust = malloc(sizeof *trust);
-    TL_ASSERT(trust != NULL);
+    struct tls_trust *trust = xmalloc(sizeof *trust);
     trust->context = tls_context_create(TLS1_2_VERSION);
     long rc = SSL_CTX_set1_groups_list(trust->context, TLS_CERTIFICATE_GROUPS);
     TL_ASSERT(rc == 1);

@@ -29,6 +29,7 @@
 #include "data_dir_aside.h"
 #include "env/lmdb_env.h"
 #include "env/lmdb_library.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/directory.h"
 #include "trilith/base/hash.h"
 #include "trilith/base/log.h"
@@ -732,8 +733,7 @@ static enum tl_err open_locked(struct data_dir *dir, const char *address, bool a
 /* Allocates a data_dir that is not open yet. Returns NULL if the path is too long. */
 static struct data_dir *create(const char *path, struct tl_fault *fault)
 {
-    struct data_dir *dir = calloc(1, sizeof *dir);
-    TL_ASSERT(dir != NULL);
+    struct data_dir *dir = xcalloc(1, sizeof *dir);
     dir->lock_fd = -1;
     int count = snprintf(dir->path, sizeof dir->path, "%s", path);
     if (count >= 0 && (size_t)count < sizeof dir->path) return dir;

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/base/config_file.h"
 #include "trilith/base/hints.h"
 #include "trilith/base/log.h"
@@ -289,8 +290,7 @@ static bool apply_line(struct settings *settings, struct config_file *file,
         return true;
     }
     if (!config_file_check_value(file)) return false;
-    setting->text = setting->owned = strdup((const char *)file->value.data);
-    TL_ASSERT(setting->owned != NULL);
+    setting->text = setting->owned = xstrdup((const char *)file->value.data);
     (void)text_format(setting->source, sizeof setting->source, "%s:%u: %s",
                       settings->all[SETTING_CONFIG].text, file->line, name);
     return true;

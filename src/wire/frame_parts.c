@@ -2,7 +2,7 @@
 
 #include "trilith/wire/frame_parts.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define CAPACITY_FIRST FRAME_PART_BYTES_MAX
 
@@ -50,8 +50,7 @@ static void append(struct reassembly *reassembly, struct bytes part)
          * claims. */
         size_t capacity = TL_MAX(TL_MAX(needed, 2 * reassembly->capacity), (size_t)CAPACITY_FIRST);
         reassembly->capacity = TL_MIN(capacity, reassembly->frame_bytes);
-        reassembly->bytes = realloc(reassembly->bytes, reassembly->capacity);
-        TL_ASSERT(reassembly->bytes != NULL);
+        reassembly->bytes = xrealloc(reassembly->bytes, reassembly->capacity);
     }
     memcpy(reassembly->bytes + reassembly->count, part.data, part.count);
     reassembly->count = needed;

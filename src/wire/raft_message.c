@@ -2,7 +2,7 @@
 
 #include "trilith/wire/raft_message.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define HEAD_BYTES RAFT_MESSAGE_HEAD_BYTES
 #define FLAG_GRANTED 1u
@@ -135,8 +135,7 @@ static enum tl_err decode_entry(struct reader *reader, const struct raft_message
 static enum tl_err decode_entries(struct reader *reader, uint32_t claimed,
                                   struct raft_message *message)
 {
-    message->entries = malloc(claimed * sizeof(struct buf *));
-    TL_ASSERT(message->entries != NULL);
+    message->entries = xmalloc(claimed * sizeof(struct buf *));
     raft_term term_min = message->log_term;
     for (uint32_t i = 0; i < claimed; i++) {
         struct buf *entry;

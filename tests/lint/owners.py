@@ -55,7 +55,7 @@ FUNCTION = re.compile(r"^\w[^;{}]*\n\{\n.*?^\}", re.MULTILINE | re.DOTALL)
 RESULT = re.compile(r"\bstruct (\w+) \*(\w+)\(")
 VARIABLE = re.compile(r"\b(?!return|else|sizeof)(\w+) (\*+(?:const )?)?(\w+)(?= =\s|[,;)\[])")
 OPERATOR = re.compile(rf" (?:[-+*/%&|^]|<<|>>)?=\s+|\+\+|--|\b(?:{WRITERS})\(\s*")
-ACQUISITION = re.compile(r"(calloc|malloc|\w+_take(_\w+)?)\(")
+ACQUISITION = re.compile(r"(x?calloc|x?malloc|\w+_take(_\w+)?)\(")
 NAME = re.compile(r"\w+")
 STEP = re.compile(r"\s*(?:\.|->)(\w+)")
 

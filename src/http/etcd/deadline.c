@@ -4,9 +4,8 @@
  * cut off does not arrive. The JSON gateway has the same header, as in etcd.
  */
 
-#include <stdlib.h>
-
 #include "call.h"
+#include "trilith/base/alloc.h"
 
 #define NS_PER_MS 1000000u
 
@@ -67,8 +66,7 @@ enum etcd_status call_start_deadline(struct etcd_call *call)
     if (now_ns >= deadline_ns) return ETCD_DEADLINE;
 
     /* The pool closes the timer, but cannot contain it, because libuv releases it a turn later. */
-    uv_timer_t *timer = malloc(sizeof *timer);
-    TL_ASSERT(timer != NULL);
+    uv_timer_t *timer = xmalloc(sizeof *timer);
     *(uv_timer_t **)h2o_mem_alloc_shared(exchange->pool, sizeof(uv_timer_t *), close_timer) = timer;
     uv_loop_t *loop = exchange->server->loop;
     int err = uv_timer_init(loop, timer);

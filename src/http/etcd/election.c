@@ -11,9 +11,9 @@
 
 #include <inttypes.h>
 #include <stdio.h>
-#include <stdlib.h>
 
 #include "queue.h"
+#include "trilith/base/alloc.h"
 
 #define DEFAULT_TTL_S 60u /* the TTL of the lease that a contender without a lease gets */
 #define WITHDRAWALS_MAX \
@@ -273,8 +273,7 @@ static void put_key(struct etcd_call *call, int64_t lease)
     queue->own = bytes_make(own, prefix.count + count);
 
     contender->lease = (uint64_t)lease;
-    contender->ticket = malloc(sizeof *contender->ticket);
-    TL_ASSERT(contender->ticket != NULL);
+    contender->ticket = xmalloc(sizeof *contender->ticket);
     *contender->ticket = (struct ticket){.node = exchange->server->node,
                                          .pump = exchange->server->pump,
                                          .timeout_ns = exchange->server->options.request_timeout_ns,

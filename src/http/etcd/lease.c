@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "call.h"
+#include "trilith/base/alloc.h"
 
 #define TTL_S_MIN 2
 #define BATCHES_MAX 64u   /* the most concurrent batches of renewals of one stream */
@@ -383,8 +384,7 @@ static void add_batch(struct etcd_call *call, const uint64_t *ids, uint32_t coun
         return;
     }
 
-    struct batch *batch = malloc(batch_bytes(count));
-    TL_ASSERT(batch != NULL);
+    struct batch *batch = xmalloc(batch_bytes(count));
     *batch = (struct batch){.is_done = true, .revision = call_revision(call), .count = count};
     for (uint32_t i = 0; i < count; i++) batch->renewals[i] = (struct renewal){.id = ids[i]};
     h2o_linklist_insert(&batches->all, &batch->link);

@@ -2,7 +2,7 @@
 
 #include "sorter.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define CAPACITY_MIN 16u
 
@@ -42,8 +42,7 @@ static size_t bytes_of_row(const Etcd__KeyValue *row)
 
 static Etcd__KeyValue *copy_row(struct sorter *sorter, const Etcd__KeyValue *row)
 {
-    Etcd__KeyValue *copy = malloc(bytes_of_row(row));
-    TL_ASSERT(copy != NULL);
+    Etcd__KeyValue *copy = xmalloc(bytes_of_row(row));
     *copy = *row;
     copy->key.data = memcpy(copy + 1, row->key.data, row->key.len);
     copy->value.data = copy->key.data + row->key.len;
@@ -70,8 +69,7 @@ static void push(struct sorter *sorter, Etcd__KeyValue *row)
 {
     if (sorter->count == sorter->capacity) {
         size_t capacity = TL_MAX(2 * sorter->capacity, CAPACITY_MIN);
-        sorter->rows = realloc(sorter->rows, capacity * sizeof sorter->rows[0]);
-        TL_ASSERT(sorter->rows != NULL);
+        sorter->rows = xrealloc(sorter->rows, capacity * sizeof sorter->rows[0]);
         sorter->bytes += (capacity - sorter->capacity) * sizeof sorter->rows[0];
         sorter->capacity = capacity;
     }

@@ -7,9 +7,9 @@
  */
 
 #include <search.h>
-#include <stdlib.h>
 
 #include "call.h"
+#include "trilith/base/alloc.h"
 
 #define NO_WATCH (-1)        /* the id in a response that concerns no single watch */
 #define NOTIFY_NS 900000000u /* a little less than the time between two ticks of a stream */
@@ -457,8 +457,7 @@ static struct etcd_watch *create_watch(struct watches *watches, const Etcd__Watc
         return NULL;
 
     /* The watch outlives the request, so it gets its own copy of the bounds. */
-    struct etcd_watch *watch = malloc(sizeof *watch + range.start.count + range.end.count);
-    TL_ASSERT(watch != NULL);
+    struct etcd_watch *watch = xmalloc(sizeof *watch + range.start.count + range.end.count);
     filter.start.data = watch->bounds;
     filter.end.data = watch->bounds + range.start.count;
     *watch = (struct etcd_watch){

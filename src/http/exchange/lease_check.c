@@ -10,7 +10,7 @@
 
 #include "exchange.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 /* The bytes of local pages after which a check continues with a fetch, and so in a later turn. */
 #define STEP_BYTES (16u * 1024u)
@@ -196,8 +196,7 @@ enum tl_err lease_check_begin(struct exchange *exchange, const struct command *c
     enum tl_err err = command->type == COMMAND_TXN ? txn_decode(command->value, &txn) : TL_OK;
     if (err != TL_OK) return err;
     uint32_t ids_max = txn != NULL ? txn_traits(txn).items_count : renew_count(command);
-    struct lease_check *check = malloc(sizeof *check + ids_max * sizeof check->ids[0]);
-    TL_ASSERT(check != NULL);
+    struct lease_check *check = xmalloc(sizeof *check + ids_max * sizeof check->ids[0]);
     *check = (struct lease_check){
         .exchange = exchange,
         .on_checked = on_checked,

@@ -14,8 +14,7 @@
 
 #include "exchange.h"
 
-#include <stdlib.h>
-
+#include "trilith/base/alloc.h"
 #include "trilith/net/admission.h"
 
 #define LOGINS_MAX 4096u
@@ -299,8 +298,7 @@ bool logins_on_turn(struct http_server *server)
 
 static struct logins *create_logins(void)
 {
-    struct logins *logins = calloc(1, sizeof *logins);
-    TL_ASSERT(logins != NULL);
+    struct logins *logins = xcalloc(1, sizeof *logins);
     int err = uv_random(NULL, NULL, &logins->decoy, sizeof logins->decoy, 0, NULL);
     TL_ASSERT(err == 0); /* TLS already depends on the same random source */
     h2o_linklist_init_anchor(&logins->active);

@@ -13,6 +13,8 @@
 
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
+
 #define CONFIRM_TIMEOUT_NS 5000000000ull
 #define READ_TIMEOUT_NS 1000000000ull
 
@@ -21,8 +23,7 @@
 static struct stored_token *create_token(struct bytes name, struct bytes value)
 {
     TL_ASSERT(name.count <= TOKEN_NAME_BYTES_MAX);
-    struct stored_token *stored = calloc(1, sizeof *stored + value.count);
-    TL_ASSERT(stored != NULL);
+    struct stored_token *stored = xcalloc(1, sizeof *stored + value.count);
     stored->refs_count = 1;
     stored->tenant = (uint16_t)(1 + hash_checksum(name) % (TENANTS_COUNT - 1));
     stored->value_bytes = value.count;
@@ -69,19 +70,9 @@ static void clear(struct token_cache *cache)
     cache->revision = 0;
 }
 
-/* Returns the array with capacity for one more element. The array doubles whenever `count` reaches
- * a power of two. */
-static void *grow(void *array, uint32_t count, size_t element_bytes)
-{
-    if (array != NULL && (count & (count - 1)) != 0) return array;
-    array = reallocarray(array, TL_MAX(2 * count, 1u), element_bytes);
-    TL_ASSERT(array != NULL);
-    return array;
-}
-
 static void add_blocked(struct token_cache *cache, struct bytes name, uint64_t revision)
 {
-    cache->blocked = grow(cache->blocked, cache->blocked_count, sizeof cache->blocked[0]);
+    cache->blocked = array_grow(cache->blocked, cache->blocked_count, sizeof cache->blocked[0]);
     struct blocked_name *blocked = &cache->blocked[cache->blocked_count++];
     *blocked = (struct blocked_name){.revision = revision};
     memcpy(blocked->name, name.data, name.count);
@@ -90,8 +81,7 @@ static void add_blocked(struct token_cache *cache, struct bytes name, uint64_t r
 static void add_role(struct token_cache *cache, struct bytes name, uint64_t revision,
                      struct bytes value)
 {
-    struct stored_role *stored = calloc(1, sizeof *stored + value.count);
-    TL_ASSERT(stored != NULL);
+    struct stored_role *stored = xcalloc(1, sizeof *stored + value.count);
     stored->refs_count = 1;
     stored->revision = revision;
     stored->value_bytes = value.count;
@@ -102,7 +92,7 @@ static void add_role(struct token_cache *cache, struct bytes name, uint64_t revi
         return;
     }
 
-    cache->roles = grow(cache->roles, cache->roles_count, sizeof(struct stored_role *));
+    cache->roles = array_grow(cache->roles, cache->roles_count, sizeof(struct stored_role *));
     cache->roles[cache->roles_count++] = stored;
 }
 
@@ -128,7 +118,7 @@ static void add_token(struct token_cache *cache, struct bytes name, uint64_t rev
     /* Concurrent requests can create two such tokens. All nodes then use the first by name. */
     if (stored->token.is_any_certificate && cache->any_certificate == NULL)
         cache->any_certificate = stored;
-    cache->slots = grow(cache->slots, cache->count, sizeof cache->slots[0]);
+    cache->slots = array_grow(cache->slots, cache->count, sizeof cache->slots[0]);
     cache->slots[cache->count++] = (struct token_slot){
         .tag = get_u64(stored->token.digest),
         .has_earlier = stored->token.earlier_count > 0,

@@ -11,11 +11,11 @@
 #include <limits.h>
 #include <pthread.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/base/log.h"
 
 #define NAME "events"
@@ -36,8 +36,7 @@ struct event_file {
 
 struct event_file *event_file_create(const char *data_dir)
 {
-    struct event_file *file = calloc(1, sizeof *file);
-    TL_ASSERT(file != NULL);
+    struct event_file *file = xcalloc(1, sizeof *file);
     /* The store has opened longer paths in this directory, so these fit. */
     (void)snprintf(file->path, sizeof file->path, "%s/" NAME, data_dir);
     (void)snprintf(file->tmp_path, sizeof file->tmp_path, "%s/" NAME ".tmp", data_dir);

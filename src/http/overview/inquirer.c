@@ -13,9 +13,8 @@
 
 #include "overview.h"
 
-#include <stdlib.h>
-
 #include "../syntax/json_reader.h"
+#include "trilith/base/alloc.h"
 
 #define NS_PER_MS UINT64_C(1000000)
 /* Indexes in inquirer.rounds. The first two rounds hold reports and cluster events; each of the
@@ -83,8 +82,7 @@ static void round_clear(struct round *round)
 
 void inquirer_create(struct http_server *server)
 {
-    server->inquirer = calloc(1, sizeof *server->inquirer);
-    TL_ASSERT(server->inquirer != NULL);
+    server->inquirer = xcalloc(1, sizeof *server->inquirer);
 }
 
 void inquirer_destroy(struct http_server *server)

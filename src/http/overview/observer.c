@@ -14,9 +14,9 @@
 #include "overview.h"
 
 #include <stdio.h>
-#include <stdlib.h>
 
 #include "event_file.h"
+#include "trilith/base/alloc.h"
 
 #define NS_PER_MS 1000000u
 #define BATCHES_MAX (CLUSTER_MEMBERS_MAX + 8u)
@@ -677,8 +677,7 @@ void observer_on_turn(struct http_server *server)
 
 void observer_create(struct http_server *server)
 {
-    server->observer = calloc(1, sizeof *server->observer);
-    TL_ASSERT(server->observer != NULL);
+    server->observer = xcalloc(1, sizeof *server->observer);
     server->observer->checked_ns = clock_boottime_ns();
     if (server->options.data_dir != NULL) {
         server->observer->file = event_file_create(server->options.data_dir);

@@ -3,8 +3,9 @@
 
 #include "overview.h"
 
-#include <stdlib.h>
 #include <time.h>
+
+#include "trilith/base/alloc.h"
 
 #define NS_PER_MS 1000000u
 #define EVENTS_LIMIT_DEFAULT 100u
@@ -132,8 +133,7 @@ static void merge(struct round *round)
         replies[i] = reply != NULL ? buf_bytes(reply) : bytes_make(NULL, 0);
     }
     round->merged =
-        malloc((size_t)round->respondents_count * CLUSTER_EVENTS_MAX * sizeof *round->merged);
-    TL_ASSERT(round->merged != NULL);
+        xmalloc((size_t)round->respondents_count * CLUSTER_EVENTS_MAX * sizeof *round->merged);
     round->merged_count = cluster_events_merge(replies, round->respondents_count, round->merged);
 }
 

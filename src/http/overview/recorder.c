@@ -4,7 +4,8 @@
 #include "overview.h"
 
 #include <jansson.h>
-#include <stdlib.h>
+
+#include "trilith/base/alloc.h"
 
 #define NS_PER_MS 1000000u
 #define HISTORY_NS ((uint64_t)SAMPLES_MAX * SAMPLE_INTERVAL_MS * NS_PER_MS)
@@ -57,8 +58,7 @@ struct recorder {
 
 void recorder_create(struct http_server *server)
 {
-    struct recorder *recorder = calloc(1, sizeof *recorder);
-    TL_ASSERT(recorder != NULL);
+    struct recorder *recorder = xcalloc(1, sizeof *recorder);
     const uint64_t start[] = {http_clock_ms(), server->opened_ns};
     recorder->incarnation = hash_checksum(bytes_make(start, sizeof start));
     recorder->sampled_ns = server->opened_ns;
@@ -133,8 +133,7 @@ void recorder_add_replica(struct http_server *server, const struct node_group_st
     const struct replica_state *earlier = newest_state(recorder, status->group);
     if (earlier != NULL && is_same_state(earlier, &state)) return;
     struct replica_ring **ring = &recorder->replicas[status->group];
-    if (*ring == NULL) *ring = calloc(1, sizeof **ring);
-    TL_ASSERT(*ring != NULL);
+    if (*ring == NULL) *ring = xcalloc(1, sizeof **ring);
     (*ring)->states[(*ring)->count++ % STATES_MAX] = state;
 }
 

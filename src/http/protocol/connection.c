@@ -27,6 +27,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "trilith/base/alloc.h"
+
 /* The most connections that a search for slow clients examines. */
 #define SLOW_CLIENT_CHECKS_MAX 64u
 #define UNREADABLE_RESPONSE_BYTES 119u /* size of h2o's response to input that is not HTTP/1 */
@@ -732,8 +734,7 @@ static void set_limits(const uv_tcp_t *tcp)
 
 static struct http_connection *connection_create(struct http_server *server)
 {
-    struct http_connection *connection = calloc(1, sizeof *connection);
-    TL_ASSERT(connection != NULL);
+    struct http_connection *connection = xcalloc(1, sizeof *connection);
     connection->magic = CONNECTION_MAGIC;
     connection->server = server;
     connection->refused_fd = -1;

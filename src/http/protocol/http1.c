@@ -6,7 +6,7 @@
 
 #include "protocol.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define HTTP_VERSION_1_1 0x101
 #define KEPT_BUFFERS_MAX 128u /* the number of 8 KiB input buffers that h2o keeps for reuse */
@@ -210,8 +210,7 @@ static int on_request(h2o_handler_t *handler, h2o_req_t *req)
 void http1_create(struct http_server *server,
                   void (*on_connection_closed)(struct http_server *server))
 {
-    struct http1 *http1 = calloc(1, sizeof *http1);
-    TL_ASSERT(http1 != NULL);
+    struct http1 *http1 = xcalloc(1, sizeof *http1);
     server->http1 = http1;
     http1->on_connection_closed = on_connection_closed;
     h2o_linklist_t *const lists[] = {&http1->connections, &http1->streaming, &http1->holding,

@@ -11,8 +11,9 @@
 
 #include "http2.h"
 
-#include <stdlib.h>
 #include <sys/socket.h>
+
+#include "trilith/base/alloc.h"
 
 /* The memory that nghttp2 may need for any connection. Only the excess counts against the limit. */
 #define LIBRARY_BASE_BYTES (64u * 1024u)
@@ -251,8 +252,7 @@ static bool submit_settings(struct http2_session *session)
 void http2_session_open(struct http_connection *connection, struct bytes received)
 {
     struct http_server *server = connection->server;
-    struct http2_session *session = calloc(1, sizeof *session);
-    TL_ASSERT(session != NULL);
+    struct http2_session *session = xcalloc(1, sizeof *session);
     session->magic = HTTP2_SESSION_MAGIC;
     session->connection = connection;
     session->server = server;
@@ -418,8 +418,7 @@ bool http2_on_turn(struct http_server *server)
 
 void http2_create(struct http_server *server)
 {
-    struct http2 *http2 = calloc(1, sizeof *http2);
-    TL_ASSERT(http2 != NULL);
+    struct http2 *http2 = xcalloc(1, sizeof *http2);
     server->http2 = http2;
     h2o_linklist_init_anchor(&http2->active);
     int err = nghttp2_session_callbacks_new(&http2->callbacks);

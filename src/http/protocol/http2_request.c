@@ -12,7 +12,8 @@
 #include "http2.h"
 
 #include <stddef.h>
-#include <stdlib.h>
+
+#include "trilith/base/alloc.h"
 
 #define POOL_CHUNK_BYTES 4096u /* what h2o allocates on the first use of a pool */
 /* The limit of calls that exist only to send a 429, which needs memory too. Further requests get
@@ -89,8 +90,7 @@ static bool reserve(struct http2_call *call, size_t bytes)
 
 static void create_call(struct http2_session *session, int32_t id)
 {
-    struct http2_call *call = malloc(sizeof *call);
-    TL_ASSERT(call != NULL);
+    struct http2_call *call = xmalloc(sizeof *call);
     memset(call, 0, offsetof(struct http2_call, exchange));
     call->magic = HTTP2_CALL_MAGIC;
     call->id = id;
@@ -199,8 +199,7 @@ static bool grow_body(struct http2_call *call, size_t count)
     if (call->is_caller_checked) capacity = TL_MIN(capacity, call->body_bytes_max);
     capacity = TL_MAX(capacity, needed_bytes);
     if (!reserve(call, capacity - call->body_capacity)) return false;
-    call->body = realloc(call->body, capacity);
-    TL_ASSERT(call->body != NULL);
+    call->body = xrealloc(call->body, capacity);
     call->body_capacity = capacity;
     return true;
 }

@@ -5,9 +5,9 @@
 #include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
-#include <stdlib.h>
 
 #include "parse.h"
+#include "trilith/base/alloc.h"
 
 #define U64_DIGITS_MAX 20u
 #define SPARE_BYTES_MIN 1024u /* enough for the JSON members after a large value */
@@ -34,8 +34,7 @@ static void text_resize(struct text *text, size_t capacity)
         text->block = h2o_mem_alloc_shared(text->pool, sizeof *text->block, free_block);
         *text->block = NULL;
     }
-    char *data = realloc(*text->block, capacity);
-    TL_ASSERT(data != NULL);
+    char *data = xrealloc(*text->block, capacity);
     if (is_in_pool && text->count > 0) memcpy(data, text->data, text->count);
     *text->block = data;
     text->data = data;

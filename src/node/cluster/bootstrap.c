@@ -38,8 +38,7 @@
 
 #include "cluster.h"
 
-#include <stdlib.h>
-
+#include "trilith/base/alloc.h"
 #include "trilith/placement/placement_plan.h"
 
 #define BOOTSTRAP_WAIT_NS 3000000000ull
@@ -164,8 +163,7 @@ static void write_genesis(struct node *node, const struct genesis *genesis)
     if (!node_require_formats(node, genesis->formats)) return;
 
     node->bootstrap.genesis = *genesis;
-    struct placement *first = malloc(sizeof *first);
-    TL_ASSERT(first != NULL);
+    struct placement *first = xmalloc(sizeof *first);
     placement_plan_first(first, genesis);
 
     struct node_batch *batch = node_take_batch(node);
@@ -318,8 +316,7 @@ static bool adopt_placement(struct node *node, const struct bootstrap_message *m
         return true; /* ignore the received member list for now; it will be sent again */
     }
 
-    struct placement *placement = malloc(sizeof *placement);
-    TL_ASSERT(placement != NULL);
+    struct placement *placement = xmalloc(sizeof *placement);
     bool is_taken = placement_decode(message->placement, placement) == TL_OK &&
                     placement->genesis.groups_count <= NODE_GROUPS_MAX &&
                     store_id_equal(&placement->genesis.cluster_id, &message->cluster_id) &&
@@ -348,8 +345,7 @@ static void maybe_join_through(struct node *node, const struct bootstrap_message
     struct bootstrap_address *through = &node->bootstrap.seeds[node->options.seeds_count];
     if (!node->options.waits_to_be_added) return;
     if (strcmp(through->member.peer_address, message->peer_address) == 0) return;
-    struct placement *placement = malloc(sizeof *placement);
-    TL_ASSERT(placement != NULL);
+    struct placement *placement = xmalloc(sizeof *placement);
     if (placement_decode(message->placement, placement) == TL_OK &&
         placement_holder(placement, node->options.address) != NULL) {
         *through = (struct bootstrap_address){.reply = BOOTSTRAP_SILENT};

@@ -11,8 +11,7 @@
 
 #include "cluster.h"
 
-#include <stdlib.h>
-
+#include "trilith/base/alloc.h"
 #include "trilith/base/crash_point.h"
 
 /* The interval of checks while a membership change is in progress. */
@@ -48,8 +47,7 @@ static uint32_t followers_count(const struct node *node)
 
 static struct knowledge *knowledge_gather(const struct node *node)
 {
-    struct knowledge *knowledge = malloc(sizeof *knowledge);
-    TL_ASSERT(knowledge != NULL);
+    struct knowledge *knowledge = xmalloc(sizeof *knowledge);
     for (raft_group id = 0; id < followers_count(node); id++) {
         TL_ASSERT(node->groups[id]->id == id);
         raft_get_status(node->groups[id]->raft, &knowledge->group);

@@ -16,8 +16,7 @@
 #include "trilith/placement/zones.h"
 #include "cluster.h"
 
-#include <stdlib.h>
-
+#include "trilith/base/alloc.h"
 #include "trilith/base/crash_point.h"
 
 #define MEMBER_WRITE_TIMEOUT_NS 5000000000ull
@@ -46,8 +45,7 @@ static void members_check(const struct node *node)
 static void refresh_peers(struct node *node)
 {
     const struct placement *placement = node_member_newest(node);
-    struct node_peer *peers = malloc(placement->members_count * sizeof *peers);
-    TL_ASSERT(peers != NULL);
+    struct node_peer *peers = xmalloc(placement->members_count * sizeof *peers);
     for (uint32_t i = 0; i < placement->members_count; i++) {
         const struct placement_member *member = &placement->members[i];
         raft_id id = store_id_raft(&member->member.store_id);
@@ -85,17 +83,10 @@ static void refresh_peers(struct node *node)
     members_check(node);
 }
 
-static struct placement *placement_new(void)
-{
-    struct placement *placement = malloc(sizeof *placement);
-    TL_ASSERT(placement != NULL);
-    return placement;
-}
-
 void node_member_begin(struct node *node, const struct genesis *genesis)
 {
     TL_ASSERT(node->placement == NULL);
-    node->placement = placement_new();
+    node->placement = xmalloc(sizeof(struct placement));
     placement_plan_first(node->placement, genesis);
     refresh_peers(node);
 }
@@ -183,7 +174,7 @@ static enum tl_err load_placement(struct node_group *group, struct tl_fault *out
     enum tl_err err = read_row(group, PLACEMENT_KEY, &revision, &value, out_fault);
     if (err != TL_OK) return err;
     if (node->placement != NULL && revision == node->membership.placement_revision) return TL_OK;
-    struct placement *placement = placement_new();
+    struct placement *placement = xmalloc(sizeof *placement);
     if (placement_decode(value, placement) != TL_OK ||
         placement->genesis.groups_count > NODE_GROUPS_MAX) {
         free(placement);
@@ -232,7 +223,7 @@ bool node_member_learn_placement(struct node *node, struct bytes encoded)
     TL_ASSERT(node->placement != NULL);
     if (encoded.count == 0) return false;
     const struct placement *newest = node_member_newest(node);
-    struct placement *heard = placement_new();
+    struct placement *heard = xmalloc(sizeof *heard);
     if (placement_decode(encoded, heard) != TL_OK || heard->epoch <= newest->epoch ||
         !store_id_equal(&heard->genesis.cluster_id, &newest->genesis.cluster_id)) {
         free(heard);
@@ -440,7 +431,7 @@ void node_member_write_next(struct node *node, struct placement *placement)
 struct placement *node_placement_copy(const struct node *node)
 {
     TL_ASSERT(node->placement != NULL);
-    struct placement *copy = placement_new();
+    struct placement *copy = xmalloc(sizeof *copy);
     *copy = *node->placement;
     return copy;
 }

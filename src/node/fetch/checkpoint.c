@@ -16,7 +16,7 @@
 
 #include "fetch.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define HELD_SHARE 20u /* tablets are held for at most this fraction of the time */
 #define RELEASE_TIMEOUT_NS 1000000000ull
@@ -114,8 +114,7 @@ static uint64_t id_of(const struct node_write *request)
 /* Begins a checkpoint for the waiting requests. At most one of them may name its id. */
 static void begin_run(struct node *node)
 {
-    struct checkpoint_run *run = node->checkpoints.run = calloc(1, sizeof *run);
-    TL_ASSERT(run != NULL);
+    struct checkpoint_run *run = node->checkpoints.run = xcalloc(1, sizeof *run);
     run->node = node;
     run->id = CHECKPOINT_ANY;
     run->began_ns = node->now_ns;

@@ -42,7 +42,7 @@
 
 #include "fetch.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 enum fetch_state {
     FETCH_IDLE = 0,
@@ -1013,8 +1013,7 @@ enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload)
         return TL_OK;
     }
 
-    struct inbound_fetch *inbound = calloc(1, sizeof *inbound + payload.count);
-    TL_ASSERT(inbound != NULL);
+    struct inbound_fetch *inbound = xcalloc(1, sizeof *inbound + payload.count);
     memcpy(inbound->payload, payload.data, payload.count);
     err = fetch_decode(bytes_make(inbound->payload, payload.count), &inbound->fetch.query);
     /* The payload is a copy of bytes that have already been decoded successfully. */

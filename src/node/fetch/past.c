@@ -5,10 +5,9 @@
  */
 
 #include "fetch.h"
+#include "trilith/base/alloc.h"
 #include "trilith/store/revision_scan.h"
 #include "trilith/store/scan.h"
-
-#include <stdlib.h>
 
 /* The time that a page gets after its first row, even if the step's time is up. Otherwise the page
  * might end after a few rows, and a list would need many requests. */
@@ -106,8 +105,7 @@ static struct past_read *past_read_create(const struct fetch *asked)
 {
     static const uint8_t lowest_key[] = {0};
     struct past_read *past =
-        malloc(sizeof *past + TL_MAX(asked->key.count + 1, asked->prefix.count));
-    TL_ASSERT(past != NULL);
+        xmalloc(sizeof *past + TL_MAX(asked->key.count + 1, asked->prefix.count));
 
     bool is_single = asked->kind == FETCH_ROW;
     struct event_filter range;

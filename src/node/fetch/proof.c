@@ -28,7 +28,7 @@
 
 #include "fetch.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define UNUSED_PROOFS_MAX 256u
 #define CLOCK_EVENTS 256u /* the number of events between two readings of the clock */
@@ -48,8 +48,7 @@ static void restart(struct proof *proof, const struct kv_state *state, uint64_t 
 
 static struct proof *create(const struct node_group *group, const struct fetch *asked)
 {
-    struct proof *proof = calloc(1, sizeof *proof + asked->start.count + asked->end.count);
-    TL_ASSERT(proof != NULL);
+    struct proof *proof = xcalloc(1, sizeof *proof + asked->start.count + asked->end.count);
     uint8_t *end = proof->bounds + asked->start.count;
     if (asked->start.count > 0) memcpy(proof->bounds, asked->start.data, asked->start.count);
     if (asked->end.count > 0) memcpy(end, asked->end.data, asked->end.count);

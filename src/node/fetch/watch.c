@@ -25,7 +25,7 @@
 
 #include "fetch.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 /* The local replica counts as an up-to-date source of watch events if it had caught up with its
  * leader at most this long ago. */
@@ -366,8 +366,7 @@ static bool fetch_events(struct node *node, struct watch_part *part)
 {
     struct node_watch *watch = part->watch;
     if (node->watches.fetches_count == FETCHES_MAX) return false;
-    watch->fetch = malloc(sizeof *watch->fetch);
-    TL_ASSERT(watch->fetch != NULL);
+    watch->fetch = xmalloc(sizeof *watch->fetch);
     node->watches.fetches_count++;
     *watch->fetch = (struct watch_fetch){.node = node, .part = part};
     watch->fetch->request = (struct node_fetch){
@@ -512,8 +511,7 @@ enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const u
     TL_ASSERT(watch->first_group >= 1 && watch->groups_count >= 1);
     TL_ASSERT(watch->first_group + watch->groups_count <= node->routes_count);
 
-    watch->parts = calloc(watch->groups_count, sizeof watch->parts[0]);
-    TL_ASSERT(watch->parts != NULL);
+    watch->parts = xcalloc(watch->groups_count, sizeof watch->parts[0]);
     watch->behind = (uint32_t)((UINT64_C(1) << watch->groups_count) - 1);
     watch->turn = 0;
     watch->is_wanted = watch->is_ready = false;

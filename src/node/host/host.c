@@ -2,7 +2,7 @@
 
 #include "host.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 void node_group_check(const struct node_group *group)
 {
@@ -377,8 +377,7 @@ struct node_job *node_take_job(struct node *node)
         TL_ASSERT(!job->is_in_flight);
         node->jobs.free = job->next_free;
     } else {
-        job = calloc(1, sizeof *job);
-        TL_ASSERT(job != NULL);
+        job = xcalloc(1, sizeof *job);
         job->next_all = node->jobs.all;
         node->jobs.all = job;
     }

@@ -11,7 +11,7 @@
 
 #include "host.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define NODE_LOG_COMMIT_MAX_NS 20000000000ull
 /* The time between detecting that a log write has exceeded its timeout and stopping the node. */
@@ -42,8 +42,7 @@ struct node_batch *node_take_batch(struct node *node)
     } else {
         /* The number of batches is bounded, because each core has at most RAFT_OPS_IN_FLIGHT_MAX
          * operations in flight and a batch has one operation for each group. */
-        batch = malloc(sizeof *batch);
-        TL_ASSERT(batch != NULL);
+        batch = xmalloc(sizeof *batch);
     }
     batch->log.ops_count = 0;
     batch->log.next = NULL;

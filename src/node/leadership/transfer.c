@@ -26,6 +26,8 @@
 
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
+
 enum transfer_state {
     TRANSFER_STATE_SEEKING = 0,
     TRANSFER_STATE_ASKED = 1,
@@ -465,8 +467,7 @@ enum tl_err node_on_leader_transfer(struct node *node, raft_id peer, struct byte
         return TL_OK;
     }
 
-    struct inbound_transfer *inbound = calloc(1, sizeof *inbound);
-    TL_ASSERT(inbound != NULL);
+    struct inbound_transfer *inbound = xcalloc(1, sizeof *inbound);
     inbound->peer = peer;
     inbound->peer_request_id = request.request_id;
     inbound->transfer = (struct node_leader_transfer){

@@ -9,7 +9,7 @@
 
 #include "replica.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define GROUP_READ_ENTRIES_MAX 4096u
 #define TABLETS_CACHE_SHARE 8u
@@ -133,8 +133,7 @@ static enum tl_err scan_confs(const struct node_group *group, struct log_reader 
                               raft_index first, raft_index last, struct raft_conf *conf,
                               struct tl_fault *out_fault)
 {
-    struct buf **entries = calloc(GROUP_READ_ENTRIES_MAX, sizeof *entries);
-    TL_ASSERT(entries != NULL);
+    struct buf **entries = xcalloc(GROUP_READ_ENTRIES_MAX, sizeof *entries);
     enum tl_err err = TL_OK;
     for (raft_index next = first; next <= last && err == TL_OK;) {
         raft_index end = TL_MIN(last, next + GROUP_READ_ENTRIES_MAX - 1);
@@ -196,8 +195,7 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
     }
 
     TL_ASSERT(first > info->base.index);
-    struct buf **entries = calloc(left + 1, sizeof *entries);
-    TL_ASSERT(entries != NULL);
+    struct buf **entries = xcalloc(left + 1, sizeof *entries);
     struct raft_conf conf;
     enum tl_err err =
         find_conf(group, info, reader, TL_MAX(info->hard_state.commit, group->state.group.index),
@@ -415,8 +413,7 @@ enum tl_err node_group_open(struct node *node, raft_group id, const struct log_g
     TL_ASSERT(info->exists);
     TL_ASSERT(id < NODE_GROUPS_MAX);
 
-    struct node_group *group = calloc(1, sizeof *group);
-    TL_ASSERT(group != NULL);
+    struct node_group *group = xcalloc(1, sizeof *group);
     group->node = node;
     group->id = id;
     group->replica.past.has_destroyed = info->has_destroyed;
@@ -629,8 +626,7 @@ void node_groups_opened(struct node *node, uint32_t count)
     node->routes_count = count;
     for (raft_group id = 0; id < node->placement->genesis.groups_count; id++) {
         if (node_find_group(node, id) != NULL) continue;
-        struct node_group *group = calloc(1, sizeof *group);
-        TL_ASSERT(group != NULL);
+        struct node_group *group = xcalloc(1, sizeof *group);
         group->node = node;
         group->id = id;
         node->groups[node->routes_count++] = group;

@@ -7,7 +7,7 @@
 
 #include "requests.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 /* ---- the leader's side ---- */
 
@@ -46,8 +46,7 @@ static struct node_inbound *allocate_inbound(struct node *node)
         node->forwards.inbounds_free = inbound->next_free;
         return inbound;
     }
-    inbound = calloc(1, sizeof *inbound);
-    TL_ASSERT(inbound != NULL);
+    inbound = xcalloc(1, sizeof *inbound);
     inbound->node = node;
     inbound->next_all = node->forwards.inbounds;
     node->forwards.inbounds = inbound;

@@ -15,7 +15,7 @@
 
 #include "requests.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define CHECK_NS 50000000ull /* the interval of the checks, while there is anything to check */
 #define ABANDONED_NS 1000000000ull
@@ -42,8 +42,7 @@ static void on_sent(struct node_write *write, enum tl_err err, const struct kv_r
 
 static void send_command(struct node *node, raft_group tablet, const struct command *command)
 {
-    struct node_write *write = malloc(sizeof *write);
-    TL_ASSERT(write != NULL);
+    struct node_write *write = xmalloc(sizeof *write);
     *write = (struct node_write){.group = tablet,
                                  .entry = command_encode(command),
                                  .deadline_ns = node->now_ns + COMMAND_TIMEOUT_NS,

@@ -20,6 +20,7 @@
 #include "lmdb_crash.h"
 #include "lmdb_page.h"
 #include "lmdb_walk.h"
+#include "trilith/base/alloc.h"
 #include "trilith/store/writeout.h"
 
 /* The size of a direct read. Writes to the file wait for such a read, so it is small. */
@@ -70,8 +71,7 @@ static enum tl_err open_file(struct file_check *check, struct tl_fault *out_faul
 
 static struct file_check *file_check_create(const char *dir, uint32_t group)
 {
-    struct file_check *check = calloc(1, sizeof *check);
-    TL_ASSERT(check != NULL);
+    struct file_check *check = xcalloc(1, sizeof *check);
     (void)snprintf(check->dir, sizeof check->dir, "%s", dir); /* a truncated path is not found */
     check->group = group;
     check->cached_fd = check->direct_fd = -1;
@@ -83,8 +83,8 @@ enum tl_err file_check_begin(const char *dir, uint32_t group, struct file_check 
 {
     struct file_check *check = file_check_create(dir, group);
     check->on_disk = aligned_alloc(PAGE_BYTES_MAX, CHUNK_BYTES);
-    check->cached = malloc(CHUNK_BYTES);
-    TL_ASSERT(check->on_disk != NULL && check->cached != NULL);
+    TL_ASSERT(check->on_disk != NULL);
+    check->cached = xmalloc(CHUNK_BYTES);
     enum tl_err err = open_file(check, out_fault);
     if (err != TL_OK) {
         file_check_end(check);

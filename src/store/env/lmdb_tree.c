@@ -3,11 +3,11 @@
 #include "lmdb_tree.h"
 
 #include <errno.h>
-#include <stdlib.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
 #include "lmdb_page.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/clock.h"
 #include "trilith/store/read_depth.h"
 
@@ -76,8 +76,7 @@ static int find_first_key(int fd, uint8_t *page, size_t page_bytes, size_t *out_
 
 int lmdb_tree_find_first_key(int fd, size_t page_bytes, size_t *out_offset)
 {
-    uint8_t *buffer = malloc(META_PAGES_COUNT * page_bytes);
-    TL_ASSERT(buffer != NULL);
+    uint8_t *buffer = xmalloc(META_PAGES_COUNT * page_bytes);
     int rc = find_first_key(fd, buffer, page_bytes, out_offset);
     free(buffer);
     return rc;

@@ -6,20 +6,18 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include "lmdb_page.h"
+#include "trilith/base/alloc.h"
 
 /* ---- sets of pages ---- */
 
 struct lmdb_pages lmdb_pages_create(uint64_t pages_count)
 {
-    struct lmdb_pages pages = {.bits = calloc(pages_count / 8 + 1, 1)};
-    TL_ASSERT(pages.bits != NULL);
-    return pages;
+    return (struct lmdb_pages){.bits = xcalloc(pages_count / 8 + 1, 1)};
 }
 
 void lmdb_pages_destroy(struct lmdb_pages *pages)

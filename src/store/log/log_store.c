@@ -13,11 +13,11 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include "../env/lmdb_env.h"
+#include "trilith/base/alloc.h"
 
 static void check_state(const struct log_state *state)
 {
@@ -662,8 +662,7 @@ enum tl_err log_store_open(const struct log_store_options *options, struct log_s
     TL_ASSERT(options->is_read_only || !options->is_salvaging);
     TL_ASSERT(out_store != NULL);
 
-    struct log_store *store = calloc(1, sizeof *store);
-    TL_ASSERT(store != NULL);
+    struct log_store *store = xcalloc(1, sizeof *store);
     store->retain_bytes = options->retain_bytes;
     store->tail.mean_bytes = options->tail_bytes;
     prng_init(&store->tail.prng, options->seed);

@@ -8,7 +8,7 @@
 
 #include "log_store_internal.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 /* Copies of the entries after the new base, kept while the log's database is emptied. */
 struct suffix {
@@ -48,8 +48,7 @@ static enum tl_err suffix_load(const struct log_commit *commit, const struct raf
     enum tl_err err = check_base_entry(commit, base);
 
     uint64_t count = state->last_index - base->index;
-    suffix->entries = calloc(count + 1, sizeof(struct buf *));
-    TL_ASSERT(suffix->entries != NULL);
+    suffix->entries = xcalloc(count + 1, sizeof(struct buf *));
 
     /* The entries are checked here, because log_commit_append() asserts that they are intact. */
     struct hash128 hash = base->hash;

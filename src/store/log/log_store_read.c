@@ -12,9 +12,8 @@
 
 #include "log_store_internal.h"
 
-#include <stdlib.h>
-
 #include "../env/lmdb_env.h"
+#include "trilith/base/alloc.h"
 
 struct log_reader {
     struct log_store *store; /* outlives the reader */
@@ -26,8 +25,7 @@ enum tl_err log_reader_create(struct log_store *store, struct log_reader **out_r
 {
     TL_ASSERT(store != NULL);
     TL_ASSERT(out_reader != NULL);
-    struct log_reader *reader = calloc(1, sizeof *reader);
-    TL_ASSERT(reader != NULL);
+    struct log_reader *reader = xcalloc(1, sizeof *reader);
     reader->store = store;
     int rc = lmdb_readers_begin(store->env, &reader->txn);
     if (rc != MDB_SUCCESS) {

@@ -6,7 +6,7 @@
 
 #include "trilith/store/outbox.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 static void check(const struct outbox *outbox)
 {
@@ -29,8 +29,7 @@ bool outbox_has_capacity(const struct outbox *outbox, size_t buf_bytes)
 
 static enum tl_err push(struct outbox *outbox, const struct outbox_entry *fields, struct buf *buf)
 {
-    struct outbox_entry *entry = malloc(sizeof *entry);
-    TL_ASSERT(entry != NULL);
+    struct outbox_entry *entry = xmalloc(sizeof *entry);
     *entry = *fields;
     entry->buf = buf;
     entry->next = NULL;

@@ -9,7 +9,7 @@
 
 #include "event_index.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define OFFSET_BITS 58
 #define OFFSET_MAX ((UINT64_C(1) << OFFSET_BITS) - 1)
@@ -83,8 +83,8 @@ void event_index_add(struct event_node **index, const uint8_t *encoded, uint64_t
     if (*index != NULL) {
         event_index_add(link_towards(*index, event_key_at(encoded), offset), encoded, offset);
     } else {
-        *index = malloc(sizeof **index);
-        TL_ASSERT(*index != NULL && offset <= OFFSET_MAX);
+        *index = xmalloc(sizeof **index);
+        TL_ASSERT(offset <= OFFSET_MAX);
         **index = (struct event_node){.encoded = encoded, .offset = offset & OFFSET_MAX};
     }
     balance(index);

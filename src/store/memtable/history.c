@@ -8,9 +8,8 @@
 
 #include "trilith/store/history.h"
 
-#include <stdlib.h>
-
 #include "event_index.h"
+#include "trilith/base/alloc.h"
 #include "trilith/store/range_counts.h"
 
 struct history_block {
@@ -149,8 +148,7 @@ void history_count_scan_steps(struct history *history, uint64_t steps_count)
 
 static struct history_block *create_block(struct history_pool *pool, size_t bytes)
 {
-    struct history_block *block = malloc(sizeof *block);
-    TL_ASSERT(block != NULL);
+    struct history_block *block = xmalloc(sizeof *block);
     *block = (struct history_block){.events = buf_create(bytes)};
     pool->bytes += bytes;
     return block;
@@ -284,8 +282,7 @@ bool history_pool_step(struct history_pool *pool)
 static void grow_ring(struct history *history)
 {
     uint32_t capacity = TL_MAX(2 * history->capacity, RING_CAPACITY_MIN);
-    struct history_block **ring = malloc(capacity * sizeof ring[0]);
-    TL_ASSERT(ring != NULL);
+    struct history_block **ring = xmalloc(capacity * sizeof ring[0]);
     for (uint32_t i = 0; i < history->count; i++) ring[i] = block_at(history, i);
     free(history->ring);
     history->ring = ring;
@@ -313,8 +310,7 @@ static struct history_block *add_block(struct history *history, size_t event_byt
 
 struct history *history_create(struct history_pool *pool, uint64_t revision)
 {
-    struct history *history = calloc(1, sizeof *history);
-    TL_ASSERT(history != NULL);
+    struct history *history = xcalloc(1, sizeof *history);
     history->pool = pool;
     history->next = pool->histories;
     pool->histories = history;
@@ -567,8 +563,7 @@ struct history_delta *history_delta_create(struct history *history, uint64_t aft
         find_older(history, TL_MAX(after, history->first - 1), last, history->count, bytes_max);
     struct history_cursor cursor = history_seek(history, skipped);
     uint32_t count = history->count - cursor.block;
-    struct history_delta *delta = malloc(sizeof *delta + count * sizeof delta->slices[0]);
-    TL_ASSERT(delta != NULL);
+    struct history_delta *delta = xmalloc(sizeof *delta + count * sizeof delta->slices[0]);
     *delta = (struct history_delta){
         .after = after, .first = skipped + 1, .last = last, .slices_count = count};
     for (uint32_t i = 0; i < count; i++) {

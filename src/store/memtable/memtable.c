@@ -26,10 +26,10 @@
 #include "memtable_internal.h"
 
 #include <stdatomic.h>
-#include <stdlib.h>
 
 #include "../env/key_segments.h"
 #include "arena.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/hash.h"
 #include "trilith/base/prng.h"
 
@@ -143,11 +143,9 @@ static size_t node_bytes(uint32_t height, size_t key_bytes)
 
 struct memtable *memtable_create(raft_index first)
 {
-    struct memtable *memtable = calloc(1, sizeof *memtable);
-    TL_ASSERT(memtable != NULL);
+    struct memtable *memtable = xcalloc(1, sizeof *memtable);
 
-    memtable->head = calloc(1, node_bytes(HEIGHT_MAX, 0));
-    TL_ASSERT(memtable->head != NULL);
+    memtable->head = xcalloc(1, node_bytes(HEIGHT_MAX, 0));
     memtable->head->height = HEIGHT_MAX;
     atomic_init(&memtable->head->newest, NULL);
     for (uint32_t level = 0; level < HEIGHT_MAX; level++) {
@@ -396,8 +394,7 @@ static void index_grow(struct memtable *memtable)
     uint32_t slots_count = old == NULL ? SLOTS_FIRST : old->slots_count * SLOTS_GROWTH;
     if (old != NULL && memtable->keys_count < old->slots_count / 2) return;
     if (slots_count > SLOTS_MAX) return;
-    struct key_index *index = calloc(1, sizeof *index + slots_count * sizeof index->slots[0]);
-    TL_ASSERT(index != NULL);
+    struct key_index *index = xcalloc(1, sizeof *index + slots_count * sizeof index->slots[0]);
     index->older = old;
     index->slots_count = slots_count;
     struct node *node = node_next(memtable->head, 0);

@@ -2,7 +2,7 @@
 
 #include "trilith/store/key_ranges.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 static struct bytes lower_of(struct bytes one, struct bytes other)
 {
@@ -78,8 +78,7 @@ void key_ranges_add(struct key_ranges *ranges, enum env_key_kind kind, struct by
         buf_release(ranges->all[i].end);
     }
 
-    ranges->all = reallocarray(ranges->all, ranges->count + 1, sizeof range);
-    TL_ASSERT(ranges->all != NULL);
+    ranges->all = xreallocarray(ranges->all, ranges->count + 1, sizeof range);
     memmove(&ranges->all[first + 1], &ranges->all[next], (ranges->count - next) * sizeof range);
     ranges->all[first] = range;
     ranges->count = ranges->count + 1 - (next - first);

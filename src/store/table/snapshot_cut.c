@@ -16,10 +16,9 @@
 
 #include "trilith/store/snapshot.h"
 
-#include <stdlib.h>
-
 #include "spool.h"
 #include "table_internal.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/log.h"
 #include "trilith/store/table_sums.h"
 
@@ -104,8 +103,8 @@ static void add_extent(struct snapshot *snapshot, const struct extent *extent)
     TL_ASSERT(extent->offset == snapshot->info.bytes); /* invariant 1 */
     if (count == snapshot->extents_capacity) {
         snapshot->extents_capacity = count == 0 ? 256 : 2 * count;
-        snapshot->extents = realloc(snapshot->extents, snapshot->extents_capacity * sizeof *extent);
-        TL_ASSERT(snapshot->extents != NULL);
+        snapshot->extents =
+            xrealloc(snapshot->extents, snapshot->extents_capacity * sizeof *extent);
     }
     snapshot->extents[count] = *extent;
     snapshot->info.chunks_count++;
@@ -235,8 +234,7 @@ static enum tl_err cut_items(struct snapshot *snapshot, const struct snapshot_cu
     snapshot->info.items_count = 0;
     snapshot->info.bytes = 0;
 
-    struct cut *cut = calloc(1, sizeof *cut);
-    TL_ASSERT(cut != NULL);
+    struct cut *cut = xcalloc(1, sizeof *cut);
     enum tl_err err =
         table_cursor_open(&cut->cursor, snapshot->reader, bytes_make(NULL, 0), false, fault);
     if (err != TL_OK) {
@@ -289,8 +287,7 @@ enum tl_err snapshot_cut(const struct snapshot_cut_options *options, struct tabl
     TL_ASSERT(options->dir != NULL);
     TL_ASSERT(reader != NULL);
 
-    struct snapshot *snapshot = calloc(1, sizeof *snapshot);
-    TL_ASSERT(snapshot != NULL);
+    struct snapshot *snapshot = xcalloc(1, sizeof *snapshot);
     snapshot->info.group = options->group;
     snapshot->info.chunk_limit =
         options->chunk_limit == 0 ? SNAPSHOT_CHUNK_LIMIT_DEFAULT : options->chunk_limit;

@@ -11,9 +11,8 @@
 
 #include "trilith/store/snapshot.h"
 
-#include <stdlib.h>
-
 #include "table_builder.h"
+#include "trilith/base/alloc.h"
 #include "trilith/store/table_sums.h"
 #include "trilith/base/crash_point.h"
 
@@ -58,12 +57,10 @@ enum tl_err snapshot_stage_create(const struct snapshot_stage_options *options, 
                                   struct snapshot_stage **out_stage, struct tl_fault *out_fault)
 {
     TL_ASSERT(options->dir != NULL);
-    struct snapshot_stage *stage = calloc(1, sizeof *stage);
-    TL_ASSERT(stage != NULL);
+    struct snapshot_stage *stage = xcalloc(1, sizeof *stage);
     stage->next = 1;
     stage->free_bytes_min = options->free_bytes_min;
-    stage->dir = strdup(options->dir);
-    TL_ASSERT(stage->dir != NULL);
+    stage->dir = xstrdup(options->dir);
 
     enum tl_err err = snapshot_info_decode(chunk, &stage->info);
     if (err != TL_OK) {

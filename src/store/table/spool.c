@@ -13,10 +13,10 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <unistd.h>
 
 #include "../env/lmdb_env.h"
+#include "trilith/base/alloc.h"
 #include "trilith/store/writeout.h"
 
 #define SPOOL_NAME "spool.tmp" /* unlinked right after open; a crash may leave it empty */
@@ -54,8 +54,7 @@ static enum tl_err open_unlinked(struct spool *spool, const char *dir, struct tl
 
 enum tl_err spool_create(const char *dir, struct spool **out_spool, struct tl_fault *out_fault)
 {
-    struct spool *spool = calloc(1, sizeof *spool);
-    TL_ASSERT(spool != NULL);
+    struct spool *spool = xcalloc(1, sizeof *spool);
     spool->fd = -1;
     enum tl_err err = open_unlinked(spool, dir, out_fault);
     if (err != TL_OK) {

@@ -24,13 +24,13 @@
 #include <errno.h>
 #include <limits.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
 #include "history_table.h"
 #include "../env/lmdb_env.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/clock.h"
 #include "trilith/store/read_depth.h"
 #include "trilith/store/table_sums.h"
@@ -419,10 +419,8 @@ static enum tl_err open_steps(struct table *table, const struct table_options *o
 static struct table *table_allocate(const struct table_options *options)
 {
     TL_ASSERT(options->dir != NULL);
-    struct table *table = calloc(1, sizeof *table);
-    TL_ASSERT(table != NULL);
-    table->dir = strdup(options->dir);
-    TL_ASSERT(table->dir != NULL);
+    struct table *table = xcalloc(1, sizeof *table);
+    table->dir = xstrdup(options->dir);
     table->map.dir = table->dir;
     table->map.marks_table = true;
     table->map.marks_store = options->group == 0;
@@ -579,8 +577,7 @@ static bool add_next_key(void *context, struct bytes env_key,
     (void)version;
     struct next_keys *next = context;
     if (env_key_is_segmented(env_key)) {
-        struct key_segments *segments = malloc(sizeof *segments);
-        TL_ASSERT(segments != NULL);
+        struct key_segments *segments = xmalloc(sizeof *segments);
         next->segmented[next->segmented_count++] = segments;
         add_search(next, key_segments_init(segments, env_key));
         for (uint32_t i = 0; i < segments->stubs_count; i++) add_search(next, segments->keys[i]);
@@ -596,8 +593,7 @@ static bool add_next_key(void *context, struct bytes env_key,
 static uint32_t flush_prefetch(const struct flush *flush, struct bytes env_key)
 {
     if (thread_faults_count() == flush->faults_count) return FLUSH_CHECK_KEYS;
-    struct next_keys *next = malloc(sizeof *next);
-    TL_ASSERT(next != NULL);
+    struct next_keys *next = xmalloc(sizeof *next);
     next->tree = tree_of(flush->table);
     next->count_max = read_depth(clock_boottime_ns());
     next->keys_count = next->count = next->segmented_count = 0;
@@ -880,8 +876,7 @@ static int open_transaction(struct table_reader *reader)
 
 enum tl_err table_reader_create(struct table *table, struct table_reader **out_reader)
 {
-    struct table_reader *reader = calloc(1, sizeof *reader);
-    TL_ASSERT(reader != NULL);
+    struct table_reader *reader = xcalloc(1, sizeof *reader);
     reader->table = table;
     table_reader_set_read_ahead(reader, true, SIZE_MAX);
     int rc = table->env != NULL ? open_transaction(reader) : MDB_SUCCESS;

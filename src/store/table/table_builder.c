@@ -22,12 +22,12 @@
 #include <errno.h>
 #include <limits.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
 
 #include "../env/lmdb_env.h"
 #include "table_lmdb.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/crash_point.h"
 #include "trilith/store/writeout.h"
 
@@ -141,8 +141,7 @@ static int create_steps(struct table_builder *builder, const char *dir)
 enum tl_err table_builder_create(const char *dir, raft_group group, size_t map_bytes,
                                  struct table_builder **out_builder, struct tl_fault *out_fault)
 {
-    struct table_builder *builder = calloc(1, sizeof *builder);
-    TL_ASSERT(builder != NULL);
+    struct table_builder *builder = xcalloc(1, sizeof *builder);
     builder->group = group;
     builder->map_bytes = map_bytes;
     builder->stage.name = "stage.mdb";

@@ -14,12 +14,11 @@
  * a stub may be lost, the whole range of the stub at the top level counts as a gap.
  */
 
-#include <stdlib.h>
-
 #include "../env/key_segments.h"
 #include "../env/lmdb_page.h"
 #include "../env/lmdb_walk.h"
 #include "table_builder.h"
+#include "trilith/base/alloc.h"
 #include "trilith/store/salvage.h"
 #include "trilith/store/table_sums.h"
 #include "trilith/wire/event.h"
@@ -186,8 +185,7 @@ static void keep_inner_stub(struct copy *copy, struct bytes stub)
 {
     if (copy->stubs_count == copy->stubs_capacity) {
         copy->stubs_capacity = 2 * copy->stubs_capacity + 1;
-        copy->stubs = reallocarray(copy->stubs, copy->stubs_capacity, sizeof stub);
-        TL_ASSERT(copy->stubs != NULL);
+        copy->stubs = xreallocarray(copy->stubs, copy->stubs_capacity, sizeof stub);
     }
     copy->stubs[copy->stubs_count++] = stub;
 }

@@ -1,8 +1,7 @@
 /* table_verify.c - checks a whole table, item by item. */
 
-#include <stdlib.h>
-
 #include "table_internal.h"
+#include "trilith/base/alloc.h"
 #include "trilith/store/table_sums.h"
 
 struct table_check {
@@ -31,8 +30,7 @@ enum tl_err table_check_item(const struct table *table, raft_index index, struct
 enum tl_err table_check_begin(struct table_reader *reader, struct table_check **out_check,
                               struct tl_fault *out_fault)
 {
-    struct table_check *check = calloc(1, sizeof *check);
-    TL_ASSERT(check != NULL);
+    struct table_check *check = xcalloc(1, sizeof *check);
     check->reader = reader;
     uint8_t conf[GROUP_STATE_CONF_BYTES_MAX];
     uint32_t conf_bytes;

@@ -11,10 +11,9 @@
 
 #include "trilith/store/kv_table.h"
 
-#include <stdlib.h>
-
 #include "../table/table_internal.h"
 #include "view_internal.h"
+#include "trilith/base/alloc.h"
 
 struct kv_table {
     struct views *views;
@@ -30,8 +29,7 @@ enum tl_err kv_table_create(struct views *views, struct kv_table **out_table)
     if (err != TL_OK) {
         return err;
     }
-    struct kv_table *table = calloc(1, sizeof *table);
-    TL_ASSERT(table != NULL);
+    struct kv_table *table = xcalloc(1, sizeof *table);
     views_kv_table_opened(views);
     table->views = views;
     table->reader = reader;

@@ -8,9 +8,8 @@
 
 #include "trilith/store/prefetch.h"
 
-#include <stdlib.h>
-
 #include "../table/table_internal.h"
+#include "trilith/base/alloc.h"
 #include "trilith/wire/lease.h"
 #include "view_internal.h"
 
@@ -56,21 +55,9 @@ struct prefetch {
     uint64_t last_lease; /* the lease that was last added for a row; 0 if none */
 };
 
-/* Returns the array with capacity for one more element than `count`. The capacity is not stored,
- * because it is the next power of two. */
-static void *grow(void *array, uint32_t count, size_t element_bytes)
-{
-    if ((count & (count - 1)) != 0) return array;
-    array = realloc(array, TL_MAX(2 * count, 1u) * element_bytes);
-    TL_ASSERT(array != NULL);
-    return array;
-}
-
 struct prefetch *prefetch_create(void)
 {
-    struct prefetch *prefetch = calloc(1, sizeof *prefetch);
-    TL_ASSERT(prefetch != NULL);
-    return prefetch;
+    return xcalloc(1, sizeof(struct prefetch));
 }
 
 void prefetch_destroy(struct prefetch *prefetch)
@@ -111,7 +98,7 @@ bool prefetch_select(struct prefetch *prefetch, struct views *views)
 
 uint32_t prefetch_begin_unit(struct prefetch *prefetch)
 {
-    prefetch->units = grow(prefetch->units, prefetch->units_count, sizeof(struct unit));
+    prefetch->units = array_grow(prefetch->units, prefetch->units_count, sizeof(struct unit));
     prefetch->unit = prefetch->units_count++;
     prefetch->units[prefetch->unit] = (struct unit){.range_items_count = PREFETCH_UNLIMITED};
     return prefetch->unit;
@@ -126,9 +113,8 @@ void prefetch_add_range(struct prefetch *prefetch, const struct prefetch_range *
 {
     TL_ASSERT(prefetch->reader != NULL && prefetch->units_count > 0);
     TL_ASSERT(range->start.count > 0 && range->start.count <= ENV_KEY_BYTES_MAX);
-    prefetch->tasks = grow(prefetch->tasks, prefetch->tasks_count, sizeof(struct task));
-    uint8_t *keys = malloc(range->start.count + range->end.count);
-    TL_ASSERT(keys != NULL);
+    prefetch->tasks = array_grow(prefetch->tasks, prefetch->tasks_count, sizeof(struct task));
+    uint8_t *keys = xmalloc(range->start.count + range->end.count);
     memcpy(keys, range->start.data, range->start.count);
     if (range->end.count > 0) memcpy(keys + range->start.count, range->end.data, range->end.count);
     struct task *task = &prefetch->tasks[prefetch->tasks_count++];
@@ -363,8 +349,7 @@ static struct bytes search_key_of(struct task *task)
 /* Requests the pages of the tasks in [first, end), apart from keys that are in a memtable. */
 static void request_pages(struct prefetch *prefetch, uint32_t first, uint32_t end)
 {
-    struct lmdb_search *searches = malloc((end - first) * sizeof *searches);
-    TL_ASSERT(searches != NULL);
+    struct lmdb_search *searches = xmalloc((end - first) * sizeof *searches);
 
     uint32_t count = 0;
     for (struct task *task = &prefetch->tasks[first]; task < &prefetch->tasks[end]; task++) {

@@ -51,6 +51,7 @@
 
 #include "../memtable/memtable_internal.h"
 #include "../table/table_internal.h"
+#include "trilith/base/alloc.h"
 
 #define VIEW_BEGIN_TRIES_MAX 1000u
 
@@ -136,8 +137,7 @@ static struct view *view_create(const struct views *views, raft_index base,
 {
     TL_ASSERT(memtables_count >= 1);
     TL_ASSERT(memtables_count <= VIEW_MEMTABLES_MAX);
-    struct view *view = calloc(1, sizeof *view);
-    TL_ASSERT(view != NULL);
+    struct view *view = xcalloc(1, sizeof *view);
     view->use = views->use;
     view->use->views_count++;
     view->base = base;
@@ -166,8 +166,7 @@ static void view_destroy(struct views *views, struct view *view)
 
 static struct table_use *table_use_create(struct table *table)
 {
-    struct table_use *use = calloc(1, sizeof *use);
-    TL_ASSERT(use != NULL);
+    struct table_use *use = xcalloc(1, sizeof *use);
     use->table = table;
     return use;
 }
@@ -487,8 +486,7 @@ enum tl_err view_reader_create(struct views *views, struct view_reader **out_rea
         atomic_store(&slot->is_taken, false);
         return err;
     }
-    struct view_reader *reader = calloc(1, sizeof *reader);
-    TL_ASSERT(reader != NULL);
+    struct view_reader *reader = xcalloc(1, sizeof *reader);
     *reader = (struct view_reader){.views = views, .slot = slot};
     /* reclaim_readers() may have put a reader back after the last owner had freed the slot. */
     table_reader_destroy(atomic_exchange(&slot->idle, table));

@@ -6,11 +6,11 @@
 
 #include <jansson.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 #include "../cluster/cluster.h"
 #include "../common/retry.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/clock.h"
 #include "trilith/base/size.h"
 
@@ -252,8 +252,7 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
 static int scrub_members(const struct cli *cli, const struct cli_survey *survey)
 {
     size_t count = survey->members_count;
-    struct job *jobs = calloc(count, sizeof *jobs);
-    if (jobs == NULL) abort();
+    struct job *jobs = xcalloc(count, sizeof *jobs);
     for (size_t i = 0; i < count; i++)
         job_begin(cli, &survey->members[i], "/v1/scrub", "{}", &jobs[i]);
 

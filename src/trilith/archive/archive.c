@@ -3,13 +3,13 @@
 #include "archive.h"
 
 #include <fcntl.h>
-#include <stdlib.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
 #include "../common/node_config.h"
 #include "../common/report.h"
 #include "pipeline.h"
+#include "trilith/base/alloc.h"
 
 /* Copies the private key into memory. age reads the key for each segment, which a pipe does not
  * allow, and may run as a user who cannot read the file. */
@@ -49,8 +49,7 @@ bool archive_begin(struct cli *cli, bool is_writing)
     if (options->identity != NULL && !copy_identity(options)) return false;
     pipeline_inherit_descriptors();
 
-    cli->settings = calloc(1, sizeof *cli->settings);
-    TL_ASSERT(cli->settings != NULL);
+    cli->settings = xcalloc(1, sizeof *cli->settings);
     return settings_read(cli->settings, options->config_file, is_writing);
 }
 

@@ -15,6 +15,7 @@
 #include "../common/report.h"
 #include "../common/temporary.h"
 #include "settings.h"
+#include "trilith/base/alloc.h"
 
 #define PATH_VARIABLE "RCLONE_CONFIG="
 #define MEMORY_DIR "/dev/shm" /* writable even in a container whose root is read-only */
@@ -30,8 +31,7 @@ struct rclone_config {
 
 struct rclone_config *rclone_config_create(const char *temp_dir)
 {
-    struct rclone_config *config = calloc(1, sizeof *config);
-    TL_ASSERT(config != NULL);
+    struct rclone_config *config = xcalloc(1, sizeof *config);
     config->temp_dir = temp_dir;
     return config;
 }

@@ -12,6 +12,7 @@
 #include "../common/output_file.h"
 #include "checksum.h"
 #include "../common/report.h"
+#include "trilith/base/alloc.h"
 
 /* ---- local copies ---- */
 
@@ -123,8 +124,7 @@ static void maybe_add_history(struct archive_reader *reader, const char *cluster
     struct history history = {.timeline = timeline};
     memcpy(history.cluster, cluster, CLUSTER_DIGITS);
     reader->histories =
-        reallocarray(reader->histories, reader->histories_count + 1, sizeof history);
-    TL_ASSERT(reader->histories != NULL);
+        xreallocarray(reader->histories, reader->histories_count + 1, sizeof history);
     reader->histories[reader->histories_count++] = history;
 }
 

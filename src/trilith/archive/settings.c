@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "../common/report.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/config_file.h"
 #include "trilith/base/duration.h"
 
@@ -255,8 +256,7 @@ static uint32_t count_of(const char *name)
 static bool parse_recipients(struct settings *settings)
 {
     if (settings->ends_encryption) return true;
-    char *rest = settings->recipients_text = strdup(value_of("BACKUP_RECIPIENTS"));
-    TL_ASSERT(rest != NULL);
+    char *rest = settings->recipients_text = xstrdup(value_of("BACKUP_RECIPIENTS"));
     for (const char *word; (word = strsep(&rest, " ")) != NULL;) {
         if (word[0] == '\0') continue;
         if (settings->recipients_count == SETTINGS_RECIPIENTS_MAX)

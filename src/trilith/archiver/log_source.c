@@ -6,7 +6,8 @@
 
 #include <inttypes.h>
 #include <jansson.h>
-#include <stdlib.h>
+
+#include "trilith/base/alloc.h"
 
 #define PAGE_BYTES_MAX (SEGMENT_BYTES_MAX - SEGMENT_ENTRIES_BYTES - 4096u)
 /* The time for which an unavailable replica is awaited, if all others lack an entry. No restore
@@ -62,8 +63,7 @@ bool log_source_survey(struct log_source *source)
     }
     if (source->groups_count == 0)
         source->groups_count = cli_is_sharded(survey->cluster) ? BACKUP_GROUPS_MAX : 2;
-    source->members = calloc(survey->members_count, sizeof *source->members);
-    TL_ASSERT(source->members != NULL);
+    source->members = xcalloc(survey->members_count, sizeof *source->members);
     for (size_t i = 0; i < survey->members_count; i++)
         source->members[i] = connect_member(source->cli, &survey->members[i]);
     return true;

@@ -9,6 +9,7 @@
 #include <time.h>
 
 #include "backup.h"
+#include "trilith/base/alloc.h"
 
 bool backup_item_is_secured(const struct backup_item *item)
 {
@@ -34,8 +35,7 @@ bool backup_tokens_collect(struct backup_tokens *tokens, const struct backup_inp
         return false;
     }
 
-    tokens->all = reallocarray(tokens->all, tokens->count + 1, sizeof *tokens->all);
-    TL_ASSERT(tokens->all != NULL);
+    tokens->all = xreallocarray(tokens->all, tokens->count + 1, sizeof *tokens->all);
     struct backup_token *row = &tokens->all[tokens->count++];
     *row = (struct backup_token){.kind = kind};
     memcpy(row->name, name.data, name.count);

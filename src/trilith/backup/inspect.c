@@ -16,6 +16,7 @@
 #include <unistd.h>
 
 #include "backup.h"
+#include "trilith/base/alloc.h"
 #include "trilith/backup/replay.h"
 #include "trilith/store/file_check.h"
 #include "trilith/store/log_store.h"
@@ -213,8 +214,7 @@ static void find_placement(struct inspect *inspect, struct table_reader *reader)
     struct row_header header;
     struct tl_fault ignored;
     if (inspect->has_cluster_id || table_get(reader, key, &row, &ignored) != TL_OK) return;
-    struct placement *placement = malloc(sizeof *placement);
-    TL_ASSERT(placement != NULL);
+    struct placement *placement = xmalloc(sizeof *placement);
     if (row_decode(row, true, &header) == TL_OK &&
         placement_decode(row_value(row, &header), placement) == TL_OK) {
         set_cluster_id(inspect, &placement->genesis);

@@ -16,6 +16,7 @@
 #include <stdlib.h>
 
 #include "backup.h"
+#include "trilith/base/alloc.h"
 #include "trilith/backup/backup_merge.h"
 #include "trilith/backup/restore_intents.h"
 #include "trilith/base/utf8.h"
@@ -534,8 +535,7 @@ static void add_item(struct restore *restore, struct target *target, struct byte
         client_pool_submit(restore->pool, TL_TAKE(&target->batch));
     }
     if (target->batch == NULL) {
-        target->batch = malloc(sizeof *target->batch + TL_MAX(bytes, BATCH_BYTES_MAX));
-        TL_ASSERT(target->batch != NULL);
+        target->batch = xmalloc(sizeof *target->batch + TL_MAX(bytes, BATCH_BYTES_MAX));
         *target->batch = (struct batch){.group = group};
     }
     snapshot_item_write(target->batch->data + target->batch->count, env_key, value);
@@ -913,8 +913,7 @@ static bool restore_cluster(struct restore *restore)
 /* Opens an input for each source, and returns an exit code. */
 static int open_inputs(struct restore *restore, struct sources *sources)
 {
-    restore->inputs = calloc(sources->count, sizeof *restore->inputs);
-    TL_ASSERT(restore->inputs != NULL);
+    restore->inputs = xcalloc(sources->count, sizeof *restore->inputs);
     bool is_cluster_checked = false;
     for (uint32_t i = 0; i < sources->count; i++) {
         /* A download or a replay may take long, and should not be in vain. */

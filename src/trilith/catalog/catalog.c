@@ -5,6 +5,8 @@
 #include <jansson.h>
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
+
 /* An archiver looks for the files of other archivers far more often than after this many
  * segments. */
 #define RECENT_SEGMENTS 256u
@@ -21,8 +23,7 @@ void catalog_files_add(struct catalog_files *files, struct catalog_file *file)
 {
     if (files->count == files->capacity) {
         files->capacity = 2 * files->capacity + 16;
-        files->all = reallocarray(files->all, files->capacity, sizeof(struct catalog_file *));
-        TL_ASSERT(files->all != NULL);
+        files->all = xreallocarray(files->all, files->capacity, sizeof(struct catalog_file *));
     }
     files->all[files->count++] = file;
 }
@@ -223,8 +224,7 @@ static void add_file(struct catalog *catalog, const struct day_name *day, const 
     struct file_name parsed;
     if (!file_name_parse(name, &parsed) || !belongs_in(&parsed, day)) return;
 
-    struct catalog_file *file = malloc(sizeof *file);
-    TL_ASSERT(file != NULL);
+    struct catalog_file *file = xmalloc(sizeof *file);
     *file = (struct catalog_file){.name = parsed,
                                   .exists = !is_manifest,
                                   .defect = is_manifest ? "is missing" : NULL,
@@ -245,8 +245,7 @@ static void add_day(struct catalog *catalog, const char *listed)
 {
     struct day_name day;
     if (!day_name_parse(listed, &day)) return;
-    catalog->days = reallocarray(catalog->days, catalog->days_count + 1, sizeof day);
-    TL_ASSERT(catalog->days != NULL);
+    catalog->days = xreallocarray(catalog->days, catalog->days_count + 1, sizeof day);
     catalog->days[catalog->days_count++] = day;
 }
 
@@ -390,8 +389,7 @@ static const char *accept_manifest(const struct catalog *catalog, struct catalog
         return "has the manifest of another file";
     }
 
-    file->manifest = malloc(sizeof manifest);
-    TL_ASSERT(file->manifest != NULL);
+    file->manifest = xmalloc(sizeof manifest);
     *file->manifest = manifest;
     return defect != NULL || file->bytes == manifest.bytes ? defect : "is damaged or replaced";
 }

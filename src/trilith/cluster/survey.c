@@ -10,10 +10,10 @@
 
 #include <jansson.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 #include "cluster.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/assert.h"
 #include "trilith/client/client_credentials.h"
 
@@ -415,8 +415,7 @@ int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_s
     const json_t *entries = json_object_get(out_survey->cluster, "members");
     if (code == TRILITH_OK && json_array_size(entries) > 0) {
         out_survey->members_count = json_array_size(entries);
-        out_survey->members = calloc(out_survey->members_count, sizeof *out_survey->members);
-        if (out_survey->members == NULL) abort();
+        out_survey->members = xcalloc(out_survey->members_count, sizeof *out_survey->members);
     }
 
     for (size_t i = 0; i < out_survey->members_count; i++) {

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "cli.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"
 
@@ -38,8 +39,7 @@ void cli_encode(json_t *object, const char *name, const char *encoding_name, con
         return;
     }
     size_t count = base64_encoded_bytes(bytes.count);
-    char *text = malloc(count);
-    TL_ASSERT(text != NULL);
+    char *text = xmalloc(count);
     base64_encode(bytes, text);
     cli_json_put(object, name, json_stringn_nocheck(text, count));
     cli_json_put(object, encoding_name, json_string("base64"));

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "literal_internal.h"
+#include "trilith/base/alloc.h"
 
 static bool read_value(struct literal_reader *reader);
 
@@ -94,10 +95,7 @@ static struct literal_element *add_element(struct literal_reader *reader)
 {
     if (reader->elements_count == reader->elements_capacity) {
         size_t capacity = TL_MAX(reader->elements_capacity * 2, (size_t)16);
-        struct literal_element *elements =
-            realloc(reader->elements, capacity * sizeof reader->elements[0]);
-        TL_ASSERT(elements != NULL); /* running out of memory is fatal */
-        reader->elements = elements;
+        reader->elements = xrealloc(reader->elements, capacity * sizeof reader->elements[0]);
         reader->elements_capacity = capacity;
     }
     return &reader->elements[reader->elements_count++];

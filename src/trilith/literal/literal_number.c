@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "literal_internal.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/ascii.h"
 
 #define FLOAT_DIGITS_MAX 17            /* enough for any double */
@@ -58,8 +59,7 @@ void literal_write_integer(enum literal_form form, struct bytes digits, bool is_
 static void make_decimal(struct strbuf *digits, uint32_t bits)
 {
     size_t limbs_count = 1;
-    uint32_t *limbs = calloc(digits->count * bits / 29 + 2, sizeof *limbs); /* 2^29 < LIMB */
-    TL_ASSERT(limbs != NULL); /* running out of memory is fatal */
+    uint32_t *limbs = xcalloc(digits->count * bits / 29 + 2, sizeof *limbs); /* 2^29 < LIMB */
 
     for (size_t i = 0; i < digits->count;) {
         uint64_t carry = 0;

@@ -11,6 +11,7 @@
 
 #include "shell.h"
 
+#include "trilith/base/alloc.h"
 #include "trilith/security/static_program.h"
 
 #define HISTORY_LINES_MAX 1000
@@ -220,8 +221,7 @@ struct shell_editor *shell_editor_create(struct shell *shell)
 {
     if (isatty(STDIN_FILENO) == 0 || isatty(STDOUT_FILENO) == 0) return NULL;
     select_locale();
-    struct shell_editor *editor = calloc(1, sizeof *editor);
-    TL_ASSERT(editor != NULL); /* running out of memory is fatal */
+    struct shell_editor *editor = xcalloc(1, sizeof *editor);
     editor->shell = shell;
     editor->history = history_init();
     editor->edit = el_init("trilith", stdin, stdout, stderr);

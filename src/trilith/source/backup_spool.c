@@ -5,9 +5,9 @@
  */
 
 #include <errno.h>
-#include <stdlib.h>
 
 #include "backup_output.h"
+#include "trilith/base/alloc.h"
 #include "trilith/store/table_sums.h"
 
 #define CHUNK_LIMIT (1024u * 1024u)
@@ -28,8 +28,7 @@ struct backup_spool {
 
 struct backup_spool *backup_spool_create(raft_group group)
 {
-    struct backup_spool *spool = calloc(1, sizeof *spool);
-    TL_ASSERT(spool != NULL);
+    struct backup_spool *spool = xcalloc(1, sizeof *spool);
     spool->info.group = group;
     spool->info.chunk_limit = CHUNK_LIMIT;
     spool->info.chunks_count = 1;

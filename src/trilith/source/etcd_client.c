@@ -7,6 +7,7 @@
 #include "../common/endpoints.h"
 #include "../common/retry.h"
 #include "../common/report.h"
+#include "trilith/base/alloc.h"
 #include "trilith/client/client_credentials.h"
 
 #define USER_VARIABLE "ETCDCTL_USER"
@@ -123,8 +124,7 @@ static bool maybe_authenticate(struct etcd_client *client)
     const char *user = get_variable(USER_VARIABLE);
     if (user == NULL || client->token.count > 0 || client->is_auth_off) return true;
     Etcd__AuthenticateRequest request = ETCD__AUTHENTICATE_REQUEST__INIT;
-    request.password = strdup(user);
-    TL_ASSERT(request.password != NULL);
+    request.password = xstrdup(user);
     request.name = strsep(&request.password, ":");
     if (request.password == NULL) request.password = getenv(PASSWORD_VARIABLE);
     Etcd__AuthenticateResponse *response =

@@ -5,10 +5,10 @@
  */
 
 #include <jansson.h>
-#include <stdlib.h>
 
 #include "backup_output.h"
 #include "etcd_client.h"
+#include "trilith/base/alloc.h"
 #include "trilith/wire/token.h"
 #include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"
@@ -73,8 +73,7 @@ static void put_bytes(json_t *item, const char *field, const char *encoding_fiel
                      json_stringn(bytes.count > 0 ? (const char *)bytes.data : "", bytes.count));
         return;
     }
-    char *text = malloc(base64_encoded_bytes(bytes.count));
-    TL_ASSERT(text != NULL);
+    char *text = xmalloc(base64_encoded_bytes(bytes.count));
     base64_encode(bytes, text);
     cli_json_put(item, field, json_stringn(text, base64_encoded_bytes(bytes.count)));
     cli_json_put(item, encoding_field, json_string("base64"));
