@@ -14,23 +14,15 @@
 
 /* ---- lists ---- */
 
+TL_LIST_DEFINE(admission_list, admission_link);
+
 /* Inserts a link before `next`, or at the end if `next` is NULL. */
 static void list_insert(struct admission_list *list, struct admission_link *next,
                         struct admission_link *link)
 {
     TL_ASSERT(!link->is_linked);
-    struct admission_link *previous = next != NULL ? next->previous : list->last;
-    *link = (struct admission_link){.previous = previous, .next = next, .is_linked = true};
-    if (previous != NULL) {
-        previous->next = link;
-    } else {
-        list->first = link;
-    }
-    if (next != NULL) {
-        next->previous = link;
-    } else {
-        list->last = link;
-    }
+    admission_list_insert(list, next, link);
+    link->is_linked = true;
 }
 
 static void list_append(struct admission_list *list, struct admission_link *link)
@@ -41,16 +33,7 @@ static void list_append(struct admission_list *list, struct admission_link *link
 static void list_remove(struct admission_list *list, struct admission_link *link)
 {
     if (!link->is_linked) return;
-    if (link->previous != NULL) {
-        link->previous->next = link->next;
-    } else {
-        list->first = link->next;
-    }
-    if (link->next != NULL) {
-        link->next->previous = link->previous;
-    } else {
-        list->last = link->previous;
-    }
+    admission_list_remove(list, link);
     link->is_linked = false;
 }
 

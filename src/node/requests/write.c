@@ -503,18 +503,8 @@ static void wait_for_lock(struct node_group *group, struct node_write *write,
     struct node_write *previous = writes->locked.last;
     while (previous != NULL && previous->submitted_ns > write->submitted_ns)
         previous = previous->previous;
-    write->previous = previous;
-    write->next = previous != NULL ? previous->next : writes->locked.first;
-    if (previous != NULL) {
-        previous->next = write;
-    } else {
-        writes->locked.first = write;
-    }
-    if (write->next != NULL) {
-        write->next->previous = write;
-    } else {
-        writes->locked.last = write;
-    }
+    struct node_write *next = previous != NULL ? previous->next : writes->locked.first;
+    write_list_insert(&writes->locked, next, write);
     write_check(node, write);
 
     if (writes->locked_count++ == 0) writes->recheck_ns = node->now_ns + LOCKED_RECHECK_NS;
