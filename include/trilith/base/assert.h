@@ -59,6 +59,8 @@ _Noreturn void tl_assert_failed(const char *condition, const char *file, int lin
 
 #define TL_MIN(a, b) ((a) < (b) ? (a) : (b))
 #define TL_MAX(a, b) ((a) > (b) ? (a) : (b))
+/* Returns -1, 0 or 1 if the number `a` is less than, equal to or greater than `b`. */
+#define TL_COMPARE(a, b) (((a) > (b)) - ((a) < (b)))
 
 #define TL_MUST_CHECK __attribute__((warn_unused_result))
 

@@ -59,7 +59,7 @@ static inline int bytes_compare(struct bytes a, struct bytes b)
     size_t shared = a.count < b.count ? a.count : b.count;
     int order = shared == 0 ? 0 : memcmp(a.data, b.data, shared);
     if (order != 0) return order;
-    return (a.count > b.count) - (a.count < b.count);
+    return TL_COMPARE(a.count, b.count);
 }
 
 /* Returns whether a scan in the given direction reaches `a` before `b`. */

@@ -304,7 +304,7 @@ static int compare_renewals(const void *a, const void *b)
 {
     uint64_t first = (*(struct renewal *const *)a)->id;
     uint64_t second = (*(struct renewal *const *)b)->id;
-    return (first > second) - (first < second);
+    return TL_COMPARE(first, second);
 }
 
 /* Writes the ascending ids of the batch's leases to out_list, and sets the places in that list. */

@@ -6,21 +6,16 @@
 
 #define CAPACITY_MIN 16u
 
-static int compare_numbers(int64_t a, int64_t b)
-{
-    return (a > b) - (a < b);
-}
-
 static int compare_targets(Etcd__SortTarget target, const Etcd__KeyValue *a,
                            const Etcd__KeyValue *b)
 {
     switch (target) {
     case ETCD__SORT_TARGET__VERSION:
-        return compare_numbers(a->version, b->version);
+        return TL_COMPARE(a->version, b->version);
     case ETCD__SORT_TARGET__CREATE:
-        return compare_numbers(a->create_revision, b->create_revision);
+        return TL_COMPARE(a->create_revision, b->create_revision);
     case ETCD__SORT_TARGET__MOD:
-        return compare_numbers(a->mod_revision, b->mod_revision);
+        return TL_COMPARE(a->mod_revision, b->mod_revision);
     case ETCD__SORT_TARGET__VALUE:
         return bytes_compare(bytes_of_field(a->value), bytes_of_field(b->value));
     default:

@@ -61,9 +61,7 @@ static struct node *node_of(const struct watches *watches)
 
 static int compare_ids(const void *a, const void *b)
 {
-    int64_t left = *(const int64_t *)a;
-    int64_t right = *(const int64_t *)b;
-    return (left > right) - (left < right);
+    return TL_COMPARE(*(const int64_t *)a, *(const int64_t *)b);
 }
 
 static struct etcd_watch *find_watch(const struct watches *watches, int64_t id)

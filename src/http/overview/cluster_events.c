@@ -69,25 +69,20 @@ bool cluster_events_are_valid(struct bytes reply)
     return true;
 }
 
-static int compare(uint64_t a, uint64_t b)
-{
-    return (a > b) - (a < b);
-}
-
 static int compare_times(const void *left, const void *right)
 {
     const struct merged_event *a = left;
     const struct merged_event *b = right;
-    int order = compare(a->event.time_ms, b->event.time_ms);
-    if (order == 0) order = compare(a->source, b->source);
-    return order != 0 ? order : compare(a->position, b->position);
+    int order = TL_COMPARE(a->event.time_ms, b->event.time_ms);
+    if (order == 0) order = TL_COMPARE(a->source, b->source);
+    return order != 0 ? order : TL_COMPARE(a->position, b->position);
 }
 
 static int compare_keys(const void *left, const void *right)
 {
     const struct merged_event *a = left;
     const struct merged_event *b = right;
-    int order = compare(a->event.key, b->event.key);
+    int order = TL_COMPARE(a->event.key, b->event.key);
     return order != 0 ? order : compare_times(left, right);
 }
 

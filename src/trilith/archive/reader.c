@@ -109,7 +109,7 @@ static int compare_histories(const void *one, const void *other)
 {
     const struct history *a = one, *b = other;
     int order = strcmp(a->cluster, b->cluster);
-    return order != 0 ? order : (a->timeline > b->timeline) - (a->timeline < b->timeline);
+    return order != 0 ? order : TL_COMPARE(a->timeline, b->timeline);
 }
 
 static bool is_wanted_cluster(const struct archive_reader *reader, const char *name)

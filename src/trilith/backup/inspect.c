@@ -518,9 +518,7 @@ static void print_json(const struct inspect *inspect)
 
 static int by_number(const void *one, const void *other)
 {
-    raft_group a = *(const raft_group *)one;
-    raft_group b = *(const raft_group *)other;
-    return (a > b) - (a < b);
+    return TL_COMPARE(*(const raft_group *)one, *(const raft_group *)other);
 }
 
 static void list_groups(struct inspect *inspect, struct group_report *unused)

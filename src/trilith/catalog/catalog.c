@@ -12,11 +12,6 @@
 #define RECENT_SEGMENTS 256u
 #define TIMELINE_DIGITS_MAX 9u
 
-static int compare_numbers(uint64_t a, uint64_t b)
-{
-    return (a > b) - (a < b);
-}
-
 /* ---- arrays of files ---- */
 
 void catalog_files_add(struct catalog_files *files, struct catalog_file *file)
@@ -31,14 +26,14 @@ void catalog_files_add(struct catalog_files *files, struct catalog_file *file)
 static int compare_files(const void *one, const void *other)
 {
     const struct catalog_file *const *a = one, *const *b = other;
-    int order = compare_numbers((*a)->name.lsn, (*b)->name.lsn);
+    int order = TL_COMPARE((*a)->name.lsn, (*b)->name.lsn);
     return order != 0 ? order : strcmp((*a)->path, (*b)->path);
 }
 
 static int compare_ids(const void *one, const void *other)
 {
     const struct catalog_file *const *a = one, *const *b = other;
-    return compare_numbers((*a)->name.id, (*b)->name.id);
+    return TL_COMPARE((*a)->name.id, (*b)->name.id);
 }
 
 static void sort_files(struct catalog_files *files, int (*compare)(const void *, const void *))
@@ -279,8 +274,8 @@ static void list_folder(struct catalog *catalog, const struct day_name *day)
 static int compare_days(const void *one, const void *other)
 {
     const struct day_name *a = one, *b = other;
-    int order = compare_numbers(a->from_lsn, b->from_lsn);
-    return order != 0 ? order : compare_numbers(a->day, b->day);
+    int order = TL_COMPARE(a->from_lsn, b->from_lsn);
+    return order != 0 ? order : TL_COMPARE(a->day, b->day);
 }
 
 bool catalog_list_timelines(const struct catalog_source *source, const char *cluster,

@@ -110,7 +110,7 @@ static int compare_order(const void *a, const void *b)
 {
     size_t left = ((const struct literal_element *)a)->order;
     size_t right = ((const struct literal_element *)b)->order;
-    return (left > right) - (left < right);
+    return TL_COMPARE(left, right);
 }
 
 static int compare_equal(const void *a, const void *b, void *equal)

@@ -894,9 +894,7 @@ static bool run(void)
 
 static int compare_u32(const void *a, const void *b)
 {
-    uint32_t x = *(const uint32_t *)a;
-    uint32_t y = *(const uint32_t *)b;
-    return (x > y) - (x < y);
+    return TL_COMPARE(*(const uint32_t *)a, *(const uint32_t *)b);
 }
 
 static uint32_t quantile_us(unsigned permille)
