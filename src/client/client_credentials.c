@@ -13,6 +13,7 @@
 #include <unistd.h>
 
 #include "trilith/base/address.h"
+#include "trilith/base/variables.h"
 
 #define XXH_INLINE_ALL
 #include <xxhash.h>
@@ -70,15 +71,9 @@ bool client_check_endpoint(const char *endpoint, const struct trilith_credential
 
 /* ---- the environment ---- */
 
-static const char *get_variable(const char *name)
-{
-    const char *value = getenv(name);
-    return value != NULL && value[0] != '\0' ? value : NULL;
-}
-
 bool client_environment_allows_plain_token(void)
 {
-    const char *value = get_variable("TRILITH_ALLOW_PLAIN_TOKEN");
+    const char *value = variables_get("TRILITH_ALLOW_PLAIN_TOKEN");
     return value != NULL && (strcasecmp(value, "yes") == 0 || strcasecmp(value, "true") == 0 ||
                              strcmp(value, "1") == 0);
 }
@@ -88,15 +83,15 @@ bool trilith_credentials_complete(struct trilith_credentials_options *options)
     options->allows_plain_token |= client_environment_allows_plain_token();
     /* A secret file provides both the token and the CAs, so the other variables are not read. */
     if (options->secret_file != NULL) return true;
-    options->secret_file = get_variable("TRILITH_SECRET_FILE");
-    if (options->ca_file == NULL) options->ca_file = get_variable("TRILITH_CA");
+    options->secret_file = variables_get("TRILITH_SECRET_FILE");
+    if (options->ca_file == NULL) options->ca_file = variables_get("TRILITH_CA");
     bool has_token = options->token != NULL || options->token_file != NULL;
     if (!has_token && options->certificate_file == NULL) {
-        options->token_file = get_variable("TRILITH_TOKEN_FILE");
-        options->certificate_file = get_variable("TRILITH_CLIENT_CERT");
+        options->token_file = variables_get("TRILITH_TOKEN_FILE");
+        options->certificate_file = variables_get("TRILITH_CLIENT_CERT");
     }
     if (!has_token && options->key_file == NULL) {
-        options->key_file = get_variable("TRILITH_CLIENT_KEY");
+        options->key_file = variables_get("TRILITH_CLIENT_KEY");
     }
     return options->secret_file != NULL || options->ca_file != NULL || options->token != NULL ||
            options->token_file != NULL || options->certificate_file != NULL ||

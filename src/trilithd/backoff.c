@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "trilith/base/log.h"
+#include "trilith/base/variables.h"
 #include "trilith/store/data_dir.h"
 
 /* Restarts after the first failures are not delayed, because they repair some kinds of damage. */
@@ -27,8 +28,8 @@ static char path[PATH_MAX];
 
 void backoff_init(const char *data_dir)
 {
-    const char *dir = getenv("RUNTIME_DIRECTORY");
-    if (dir == NULL || dir[0] == '\0') dir = data_dir;
+    const char *dir = variables_get("RUNTIME_DIRECTORY");
+    if (dir == NULL) dir = data_dir;
     (void)text_format(path, sizeof path, "%s/" DATA_DIR_FAILURES_NAME, dir);
 }
 

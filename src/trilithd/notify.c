@@ -13,6 +13,7 @@
 #include <unistd.h>
 
 #include "trilith/base/log.h"
+#include "trilith/base/variables.h"
 
 /* The service manager's queue may be briefly full while a machine boots. A lost READY=1 would fail
  * the start, so sending blocks, but only this long, in case the manager hangs. */
@@ -42,8 +43,8 @@ static int notify_send(const char *name, const char *state)
 
 void notify_manager(const char *state)
 {
-    const char *name = getenv("NOTIFY_SOCKET");
-    if (name == NULL || name[0] == '\0') return;
+    const char *name = variables_get("NOTIFY_SOCKET");
+    if (name == NULL) return;
     int error = notify_send(name, state);
     if (error != 0) {
         log_event(LOG_LEVEL_WARN, "notify_failed", "state=\"%s\" reason=\"%s\"", state,

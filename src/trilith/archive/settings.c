@@ -14,6 +14,7 @@
 #include "trilith/base/alloc.h"
 #include "trilith/base/config_file.h"
 #include "trilith/base/duration.h"
+#include "trilith/base/variables.h"
 
 #define DEFAULT_PATH "/etc/trilith/backup.conf"
 #define RCLONE_PATH "/etc/trilith/rclone.conf"
@@ -106,9 +107,9 @@ bool settings_have_changed(const struct settings *settings)
 /* Returns the value with which the process was started, or NULL if that is missing or empty. */
 static const char *inherited(const struct settings *settings, const char *name)
 {
-    const char *value = getenv(name);
+    const char *value = variables_get(name);
     bool is_exported = settings != NULL && json_object_get(settings->exported, name) != NULL;
-    return value != NULL && value[0] != '\0' && !is_exported ? value : NULL;
+    return is_exported ? NULL : value;
 }
 
 /* Sets a variable, unless the process was started with it. */
@@ -208,8 +209,8 @@ static const char *default_of(struct bytes name)
 
 static const char *value_of(const char *name)
 {
-    const char *value = getenv(name);
-    if (value == NULL || value[0] == '\0') value = default_of(bytes_of(name));
+    const char *value = variables_get(name);
+    if (value == NULL) value = default_of(bytes_of(name));
     TL_ASSERT(value != NULL);
     return value;
 }

@@ -17,6 +17,7 @@
 #include "trilith/base/address.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/config_file.h"
+#include "trilith/base/variables.h"
 #include "trilith/client/client_credentials.h"
 
 __attribute__((format(printf, 2, 3))) static bool refuse(const struct node_config *config,
@@ -219,13 +220,6 @@ bool node_config_read(const char *path, struct node_config *out_config)
     return out_config->endpoints.count > 0 || read_instances(out_config);
 }
 
-/* Returns the variable's value, or NULL if the variable is unset or empty. */
-static const char *find_variable(const char *name)
-{
-    const char *value = getenv(name);
-    return value != NULL && value[0] != '\0' ? value : NULL;
-}
-
 /* Replaces settings by their variables. A variable must not silently lead to another node than the
  * file that the user has named. */
 static bool apply_variables(struct node_config *config, bool is_named)
@@ -242,7 +236,7 @@ static bool apply_variables(struct node_config *config, bool is_named)
                      {"TRILITH_DATA_DIR", &config->data_dir, true}};
     bool has_any = false;
     for (size_t i = 0; i < TL_COUNT_OF(variables); i++) {
-        const char *value = find_variable(variables[i].name);
+        const char *value = variables_get(variables[i].name);
         struct strbuf *text = variables[i].text;
         if (value == NULL) continue;
         if (is_named && variables[i].identifies_node && text->data != NULL &&
@@ -263,7 +257,7 @@ bool node_config_read_own(const char *path, bool uses_default, struct node_confi
 {
     struct node_config *config = out_config;
     *config = (struct node_config){.path = ""};
-    if (path == NULL) path = find_variable("TRILITH_CONFIG");
+    if (path == NULL) path = variables_get("TRILITH_CONFIG");
     if (path != NULL && !read_file(path, true, config)) return false;
     if (path == NULL && uses_default && !read_file(NODE_CONFIG_PATH, false, config)) return false;
     if (!apply_variables(config, path != NULL)) return false;

@@ -14,6 +14,7 @@
 
 #include "trilith/base/assert.h"
 #include "trilith/base/directory.h"
+#include "trilith/base/variables.h"
 
 #define OTHER_NAMES_MAX 10000u
 
@@ -299,8 +300,8 @@ void output_file_discard(struct output_file *file)
 
 const char *output_file_temp_dir(void)
 {
-    const char *directory = getenv("TMPDIR");
-    if (directory != NULL && directory[0] != '\0') return directory;
+    const char *directory = variables_get("TMPDIR");
+    if (directory != NULL) return directory;
     /* /tmp may be in memory, and /var/tmp may be read-only in a container. */
     return access("/var/tmp", W_OK) == 0 ? "/var/tmp" : "/tmp";
 }

@@ -20,6 +20,7 @@
 #include <unistd.h>
 
 #include "cli.h"
+#include "trilith/base/variables.h"
 
 #define NAME_PREFIX "trilith-tmp-"
 #define NAME_DIGITS 12u
@@ -47,8 +48,7 @@ static bool join(char out_path[PATH_MAX], const char *first, const char *separat
 
 void temporary_set_fallback(void)
 {
-    const char *chosen = getenv("TMPDIR");
-    if ((chosen != NULL && chosen[0] != '\0') || access("/tmp", W_OK) == 0) return;
+    if (variables_get("TMPDIR") != NULL || access("/tmp", W_OK) == 0) return;
 
     /* Every container has /dev/shm, but it is small and in memory. */
     const char *dir = access("/var/tmp", W_OK) == 0 ? "/var/tmp" : "/dev/shm";

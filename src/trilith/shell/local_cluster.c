@@ -18,6 +18,7 @@
 #include "../admin/init.h"
 #include "../common/output_file.h"
 #include "trilith/base/assert.h"
+#include "trilith/base/variables.h"
 
 #define PORT_FIRST 8081u
 #define PORT_LAST 22000u /* low enough that peer ports stay below the ephemeral range */
@@ -222,10 +223,9 @@ static void end_nodes(struct keeper *keeper)
 /* Makes the directory, and enters it. */
 static bool make_directory(char *out_path)
 {
-    const char *parent = getenv("TMPDIR");
+    const char *parent = variables_get("TMPDIR");
     /* The template is split so that tests/lint/tidy.sh does not take it for a to-do marker. */
-    (void)snprintf(out_path, PATH_MAX, "%s/trilith-demo.%s",
-                   parent != NULL && parent[0] != '\0' ? parent : "/tmp",
+    (void)snprintf(out_path, PATH_MAX, "%s/trilith-demo.%s", parent != NULL ? parent : "/tmp",
                    "XX"
                    "XX"
                    "XX");

@@ -8,17 +8,11 @@
 #include "../common/retry.h"
 #include "../common/report.h"
 #include "trilith/base/alloc.h"
+#include "trilith/base/variables.h"
 #include "trilith/client/client_credentials.h"
 
 #define USER_VARIABLE "ETCDCTL_USER"
 #define PASSWORD_VARIABLE "ETCDCTL_PASSWORD"
-
-/* Returns NAME:PASSWORD from the environment, or NULL. */
-static const char *get_variable(const char *name)
-{
-    const char *value = getenv(name);
-    return value != NULL && value[0] != '\0' ? value : NULL;
-}
 
 /* Parses the URL into `endpoint`. Returns what is wrong with the options, or NULL. */
 static const char *check_options(const struct cli *cli, const char *url, struct strbuf *endpoint)
@@ -27,8 +21,8 @@ static const char *check_options(const struct cli *cli, const char *url, struct 
     if (options->token_file != NULL || options->secret_file != NULL || strchr(url, '@') != NULL) {
         return "authenticate with --client-cert and --client-key, or with " USER_VARIABLE;
     }
-    const char *user = get_variable(USER_VARIABLE);
-    if (user != NULL && strchr(user, ':') == NULL && get_variable(PASSWORD_VARIABLE) == NULL) {
+    const char *user = variables_get(USER_VARIABLE);
+    if (user != NULL && strchr(user, ':') == NULL && variables_get(PASSWORD_VARIABLE) == NULL) {
         return USER_VARIABLE " must have the form NAME:PASSWORD unless " PASSWORD_VARIABLE
                              " is set";
     }
@@ -52,7 +46,7 @@ int etcd_client_open(struct etcd_client *out_client, struct cli *cli, const char
 
     const char *endpoint = (const char *)out_client->endpoint.data;
     struct trilith_credentials *credentials = has_credentials ? cli->credentials : NULL;
-    if (get_variable(USER_VARIABLE) != NULL && !client_uses_tls(endpoint, credentials) &&
+    if (variables_get(USER_VARIABLE) != NULL && !client_uses_tls(endpoint, credentials) &&
         !client_is_loopback(endpoint) && !cli_allows_plain_token(cli)) {
         (void)report_error(
             "--etcd: %s would get the password in plain text; " CLIENT_ADVICE_EXPOSED, endpoint);
@@ -121,7 +115,7 @@ static bool needs_login(const struct etcd_client *client)
 /* Gets a token if a user is named and etcd needs one. Returns false after an error. */
 static bool maybe_authenticate(struct etcd_client *client)
 {
-    const char *user = get_variable(USER_VARIABLE);
+    const char *user = variables_get(USER_VARIABLE);
     if (user == NULL || client->token.count > 0 || client->is_auth_off) return true;
     Etcd__AuthenticateRequest request = ETCD__AUTHENTICATE_REQUEST__INIT;
     request.password = xstrdup(user);
