@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "trilith/base/alloc.h"
+#include "trilith/base/ascii.h"
 #include "trilith/store/table_sums.h"
 #include "trilith/wire/formats.h"
 
@@ -146,7 +147,7 @@ void backup_hash_heads(const struct backup_head *heads, uint32_t heads_count,
     sha_end(hash, sum);
     EVP_MD_CTX_free(hash);
     buf_release(all);
-    for (size_t i = 0; i < sizeof sum; i++) (void)snprintf(out_text + 2 * i, 3, "%02x", sum[i]);
+    hex_format(sum, sizeof sum, out_text);
 }
 
 void backup_losses_clear(struct backup_losses *losses)

@@ -22,22 +22,6 @@ static unsigned long long clock_s(void)
     return clock_monotonic_ms() / 1000u;
 }
 
-/* Sends a POST request, and returns the response's JSON or NULL. The requests of this file are safe
- * to retry. */
-static json_t *post(struct trilith_client *client, const char *path, const char *body,
-                    struct trilith_response *response, enum trilith_status *out_status)
-{
-    *out_status = trilith_request(client, "POST", path, body, strlen(body), cli_json_headers, false,
-                                  response);
-    if (*out_status != TRILITH_OK) return NULL;
-    json_t *root = cli_parse_json(response);
-    if (root == NULL) {
-        *out_status = TRILITH_ERROR;
-        (void)snprintf(response->message, sizeof response->message, "the response is not JSON");
-    }
-    return root;
-}
-
 /* ---- upgrade finish ---- */
 
 int cli_upgrade(struct cli *cli)
@@ -48,7 +32,7 @@ int cli_upgrade(struct cli *cli)
 
     struct trilith_response response;
     enum trilith_status status;
-    json_t *root = post(cli->client, "/v1/cluster/upgrade", "{}", &response, &status);
+    json_t *root = cli_post_json(cli->client, "/v1/cluster/upgrade", "{}", &response, &status);
     if (root == NULL) {
         code = cli_report(&response, response.http_status == 409 ? TRILITH_ERROR : status, verb);
     } else if (cli->format == CLI_FORMAT_JSON) {
@@ -99,7 +83,7 @@ static json_t *job_request(const struct job *job, const char *path, const char *
     enum trilith_status status;
     json_t *root;
     do {
-        root = body != NULL ? post(job->client, path, body, response, &status)
+        root = body != NULL ? cli_post_json(job->client, path, body, response, &status)
                             : cli_get_json(job->client, path, response, &status);
     } while (response->http_status != 507 && retry_again(&retry, status, response));
     return root;

@@ -5,6 +5,7 @@
 #include <openssl/evp.h>
 #include <unistd.h>
 
+#include "trilith/base/ascii.h"
 #include "trilith/client.h"
 
 struct hasher {
@@ -32,8 +33,7 @@ bool checksum_copy(int input, int output, struct checksum *out_checksum)
     TL_ASSERT(result == 1);
     EVP_MD_CTX_free(hasher.context);
     out_checksum->bytes = hasher.bytes;
-    for (size_t i = 0; i < sizeof sum; i++)
-        (void)snprintf(out_checksum->sha256 + 2 * i, 3, "%02x", sum[i]);
+    hex_format(sum, sizeof sum, out_checksum->sha256);
     return is_copied;
 }
 

@@ -79,11 +79,6 @@ static struct path path_of(const char *dir, const char *name)
     return path;
 }
 
-static bool fail_fault(const struct tl_fault *fault)
-{
-    return report_error("%s: %s", fault->file, fault->reason);
-}
-
 /* ---- the old members ---- */
 
 static void add_others(struct recover *recover, const struct placement *placement)
@@ -140,7 +135,7 @@ static bool read_new_node(struct recover *recover)
     struct replay_result result = {.placement = NULL};
     uint32_t tables_count;
     if (data_dir_tables(recover->dir, &table, 1, &tables_count, &result.fault) != TL_OK)
-        return fail_fault(&result.fault);
+        return report_fault(&result.fault);
     bool has_store = tables_count > 0 || env_bytes(path_of(dir, "log").text) > 0;
     if (has_store && !read_group_0(recover, &result)) return false;
     if (result.has_genesis || result.has_replica) {
@@ -152,7 +147,7 @@ static bool read_new_node(struct recover *recover)
 
     /* After a crash of this command, the node must not start as if nothing had been planned. */
     if (data_dir_mark_recovering(recover->dir, &result.fault) != TL_OK)
-        return fail_fault(&result.fault);
+        return report_fault(&result.fault);
 
     const struct strbuf *seeds[] = {&recover->config.view, &recover->config.join};
     for (size_t i = 0; i < TL_COUNT_OF(seeds); i++) {
@@ -224,7 +219,7 @@ static bool check_space(const struct recover *recover)
     struct tl_fault fault;
     uint32_t count;
     if (data_dir_tables(recover->dir, tables, TABLES_MAX, &count, &fault) != TL_OK)
-        return fail_fault(&fault);
+        return report_fault(&fault);
     uint64_t bytes = 0;
     for (uint32_t i = 0; i < TL_MIN(count, TABLES_MAX); i++) {
         char path[PATH_MAX];
@@ -518,7 +513,7 @@ static bool maybe_mark_secured(const struct recover *recover)
     struct tl_fault fault;
     return !needs_marker(recover) ||
            data_dir_mark_secured(data_dir_path(recover->dir), &fault) == TL_OK ||
-           fail_fault(&fault);
+           report_fault(&fault);
 }
 
 static bool prepare_store(struct recover *recover)

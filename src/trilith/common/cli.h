@@ -331,6 +331,10 @@ struct json_t *cli_parse_or_report(const struct trilith_response *response,
  * error that *out_status and response->message describe. The caller always clears the response. */
 struct json_t *cli_get_json(struct trilith_client *client, const char *path,
                             struct trilith_response *response, enum trilith_status *out_status);
+/* Sends a POST request with a JSON body, and returns what cli_get_json() would. The request must be
+ * safe to retry. */
+struct json_t *cli_post_json(struct trilith_client *client, const char *path, const char *body,
+                             struct trilith_response *response, enum trilith_status *out_status);
 unsigned long long cli_json_number(const struct json_t *object, const char *name); /* 0 if absent */
 long long cli_json_integer(const struct json_t *object, const char *name);         /* 0 if absent */
 const char *cli_json_text(const struct json_t *object, const char *name); /* "-" if absent */

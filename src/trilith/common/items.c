@@ -33,7 +33,8 @@ struct cli_bytes cli_decode(const json_t *object, const char *name, const char *
 void cli_encode(json_t *object, const char *name, const char *encoding_name, const void *data,
                 size_t data_bytes)
 {
-    const struct bytes bytes = bytes_make(data, data_bytes);
+    /* Jansson refuses a null pointer even for an empty string. */
+    const struct bytes bytes = bytes_make(data_bytes > 0 ? data : "", data_bytes);
     if (utf8_is_valid(bytes)) {
         cli_json_put(object, name, json_stringn_nocheck((const char *)bytes.data, bytes.count));
         return;

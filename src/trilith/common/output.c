@@ -144,18 +144,32 @@ json_t *cli_parse_or_report(const struct trilith_response *response, enum trilit
     return root;
 }
 
+/* Parses the response of a request that has ended with *status. */
+static json_t *parse_response(struct trilith_response *response, enum trilith_status *status)
+{
+    if (*status != TRILITH_OK) return NULL;
+
+    json_t *root = cli_parse_json(response);
+    if (root == NULL) {
+        *status = TRILITH_ERROR;
+        (void)snprintf(response->message, sizeof response->message, "the response is not JSON");
+    }
+    return root;
+}
+
 json_t *cli_get_json(struct trilith_client *client, const char *path,
                      struct trilith_response *response, enum trilith_status *out_status)
 {
     *out_status = trilith_request(client, "GET", path, NULL, 0, NULL, false, response);
-    if (*out_status != TRILITH_OK) return NULL;
+    return parse_response(response, out_status);
+}
 
-    json_t *root = cli_parse_json(response);
-    if (root == NULL) {
-        *out_status = TRILITH_ERROR;
-        (void)snprintf(response->message, sizeof response->message, "the response is not JSON");
-    }
-    return root;
+json_t *cli_post_json(struct trilith_client *client, const char *path, const char *body,
+                      struct trilith_response *response, enum trilith_status *out_status)
+{
+    *out_status = trilith_request(client, "POST", path, body, strlen(body), cli_json_headers, false,
+                                  response);
+    return parse_response(response, out_status);
 }
 
 unsigned long long cli_json_number(const json_t *object, const char *name)

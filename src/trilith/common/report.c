@@ -9,6 +9,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "trilith/base/error.h"
 #include "trilith/base/progress.h"
 #include "trilith/base/utf8.h"
 
@@ -89,6 +90,11 @@ bool report_error(const char *format, ...)
 bool report_errno(const char *subject)
 {
     return report_error("%s: %s", subject, strerror(errno));
+}
+
+bool report_fault(const struct tl_fault *fault)
+{
+    return report_error("%s: %s", fault->file, fault->reason);
 }
 
 void report_warning(const char *format, ...)

@@ -9,6 +9,8 @@
 
 #include <stdbool.h>
 
+struct tl_fault;
+
 /* Replaces `stderr` with a stream that masks control characters and invalid UTF-8, so that no key,
  * file name or argument in any message can control the terminal. Only newlines pass, and
  * PROGRESS_CLEAR at the beginning of a write. */
@@ -23,6 +25,8 @@ const char *report_verb(void);
 __attribute__((format(printf, 1, 2))) bool report_error(const char *format, ...);
 /* Prints the subject and the text of errno as an error, and returns false. */
 bool report_errno(const char *subject);
+/* Prints the file and the reason of a fault as an error, and returns false. */
+bool report_fault(const struct tl_fault *fault);
 __attribute__((format(printf, 1, 2))) void report_warning(const char *format, ...);
 /* Prints a line at once: on standard output, or on standard error if the output is JSON. */
 __attribute__((format(printf, 1, 2))) void report_line(const char *format, ...);

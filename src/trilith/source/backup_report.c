@@ -6,6 +6,7 @@
 
 #include "../literal/literal.h"
 #include "backup_output.h"
+#include "trilith/base/ascii.h"
 
 void backup_format_groups(uint32_t groups, char out_text[BACKUP_GROUPS_TEXT_BYTES])
 {
@@ -90,10 +91,8 @@ void backup_print_ranges(FILE *out, const char *prefix, raft_group group,
 
 static json_t *hex_json(const struct buf *bound)
 {
-    char text[2 * KEY_BOUND_BYTES_MAX + 1] = "";
-    for (size_t i = 0; i < bound->count; i++) {
-        (void)snprintf(text + 2 * i, 3, "%02x", bound->data[i]);
-    }
+    char text[2 * KEY_BOUND_BYTES_MAX + 1];
+    hex_format(bound->data, bound->count, text);
     return json_string(text);
 }
 

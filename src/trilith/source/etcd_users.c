@@ -5,12 +5,11 @@
  */
 
 #include <jansson.h>
+#include <stdlib.h>
 
 #include "backup_output.h"
 #include "etcd_client.h"
-#include "trilith/base/alloc.h"
 #include "trilith/wire/token.h"
-#include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"
 
 #define SERVICE "/etcdserverpb.Auth/"
@@ -64,29 +63,13 @@ static void begin_line(struct listing *listing, json_t *item, const char *refusa
     add_word(&listing->script, bytes_of(name));
 }
 
-/* Sets a field to the bytes, in base64 if they are not UTF-8. */
-static void put_bytes(json_t *item, const char *field, const char *encoding_field,
-                      struct bytes bytes)
-{
-    if (utf8_is_valid(bytes)) {
-        cli_json_put(item, field,
-                     json_stringn(bytes.count > 0 ? (const char *)bytes.data : "", bytes.count));
-        return;
-    }
-    char *text = xmalloc(base64_encoded_bytes(bytes.count));
-    base64_encode(bytes, text);
-    cli_json_put(item, field, json_stringn(text, base64_encoded_bytes(bytes.count)));
-    cli_json_put(item, encoding_field, json_string("base64"));
-    free(text);
-}
-
 /* Appends an object to an array of the parent, and returns it. `name` may be NULL. */
 static json_t *append_item(json_t *parent, const char *array, const char *name)
 {
     json_t *item = json_object();
     int err = json_array_append_new(json_object_get(parent, array), item);
     TL_ASSERT(err == 0);
-    if (name != NULL) put_bytes(item, "name", "name_encoding", bytes_of(name));
+    if (name != NULL) cli_encode(item, "name", "name_encoding", name, strlen(name));
     return item;
 }
 
@@ -116,8 +99,8 @@ static bool add_permission(struct listing *listing, json_t *role, const char *na
     struct bytes end = bytes_make(permission->range_end.data, permission->range_end.len);
     json_t *item = append_item(role, "permissions", NULL);
     cli_json_put(item, "type", json_string(type));
-    put_bytes(item, "key", "key_encoding", key);
-    put_bytes(item, "range_end", "range_end_encoding", end);
+    cli_encode(item, "key", "key_encoding", key.data, key.count);
+    cli_encode(item, "range_end", "range_end_encoding", end.data, end.count);
 
     if (!is_known || permission->permtype == ETCD__PERMISSION__RIGHT__WRITE)
         refusal = "a permission must be read or readwrite";

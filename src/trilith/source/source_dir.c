@@ -59,11 +59,6 @@ struct rescue {
     bool is_partial; /* true if the backup lacks some of the cluster's data */
 };
 
-static bool fail_fault(const struct tl_fault *fault)
-{
-    return report_error("%s: %s", fault->file, fault->reason);
-}
-
 /* ---- temporary tables ---- */
 
 static bool make_temporary(struct rescue *rescue)
@@ -85,7 +80,7 @@ static void remove_copy(const struct rescue *rescue, raft_group group)
     char path[COPY_DIR_BYTES];
     copy_dir_of(rescue, group, path);
     struct tl_fault fault;
-    if (table_delete(path, &fault) != TL_OK) (void)fail_fault(&fault);
+    if (table_delete(path, &fault) != TL_OK) (void)report_fault(&fault);
 }
 
 /* ---- replaying ---- */
@@ -159,9 +154,9 @@ static bool handle_failure(struct rescue *rescue, raft_group group, int status)
      * group, so omitting the group would not help. A fault has only the end of a long path. */
     bool is_copy = strstr(fault.file, basename(rescue->temporary.path)) != NULL;
     raft_index index = report->result.applying_index;
-    if (report->result.is_past_stop) return fail_fault(&fault);
+    if (report->result.is_past_stop) return report_fault(&fault);
     rescue->has_damage |= !is_copy && index == 0;
-    if (!report->result.is_log_open) return fail_fault(&fault);
+    if (!report->result.is_log_open) return report_fault(&fault);
     if (is_copy) {
         return report_error("%s: %s; TMPDIR needs free space for a copy of the data", fault.file,
                             fault.reason);
@@ -284,7 +279,7 @@ static bool write_snapshot(struct snapshot *snapshot, struct backup_output *outp
         struct tl_fault fault;
         if (snapshot_read(snapshot, number, 0, &chunk, &fault) != TL_OK) {
             progress_clear(&output->progress);
-            return fail_fault(&fault);
+            return report_fault(&fault);
         }
 
         bool is_added = backup_output_add_local(output, buf_bytes(chunk));
@@ -304,7 +299,7 @@ static bool write_group(const struct rescue *rescue, raft_group group, struct ba
     enum tl_err err = replay_open_table(path, group, true, &table, &fault);
     if (err == TL_OK) err = replay_cut(table, group, &snapshot, &fault);
     if (err != TL_OK) progress_clear(&output->progress);
-    bool is_ok = err == TL_OK ? write_snapshot(snapshot, output) : fail_fault(&fault);
+    bool is_ok = err == TL_OK ? write_snapshot(snapshot, output) : report_fault(&fault);
     snapshot_destroy(snapshot);
     table_close(table);
     remove_copy(rescue, group); /* The output may need the space. */
@@ -375,7 +370,7 @@ static int open_dir(struct rescue *rescue, const char *path)
         (void)report_error("%s is ignored: %s", identity.file, identity.reason);
     if (err == TL_OK) return TRILITH_OK;
 
-    (void)fail_fault(&fault);
+    (void)report_fault(&fault);
     if (err == TL_ERR_CORRUPT) suggest_salvage(rescue);
     bool is_foreign = err == TL_ERR_IN_USE || err == TL_ERR_FOREIGN || err == TL_ERR_NOT_FOUND ||
                       err == TL_ERR_NEWER_FORMAT || err == TL_ERR_OLDER_FORMAT;
