@@ -119,16 +119,6 @@ static void on_connection(uv_stream_t *listener, int status)
     }
 }
 
-/* Returns the listener's port, which the kernel chooses if port 0 was requested; 0 on error. */
-static uint16_t bound_port(const uv_tcp_t *listener)
-{
-    struct sockaddr_storage address;
-    int address_bytes = (int)sizeof address;
-    if (uv_tcp_getsockname(listener, (struct sockaddr *)&address, &address_bytes) != 0) return 0;
-    return address.ss_family == AF_INET6 ? ntohs(((const struct sockaddr_in6 *)&address)->sin6_port)
-                                         : ntohs(((const struct sockaddr_in *)&address)->sin_port);
-}
-
 /* Listens on the socket. Once libuv has taken ownership of it, sets *socket to -1. */
 static int listen_on(struct http_server *server, int *socket)
 {
@@ -148,7 +138,10 @@ static enum tl_err listen_at(struct http_server *server, const char *host, uint1
     struct listen_sockets sockets;
     enum tl_err result = listen_sockets_open(host, port, &sockets, out_fault);
     if (result != TL_OK) return result;
-    if (server->listeners_count == 0) listen_sockets_describe(&sockets, server->listening);
+    if (server->listeners_count == 0) {
+        listen_sockets_describe(&sockets, server->listening);
+        server->port = listen_bound_port(sockets.fds[0]);
+    }
 
     int err = 0;
     for (uint32_t i = 0; i < sockets.count && err == 0; i++) {
@@ -159,8 +152,6 @@ static enum tl_err listen_at(struct http_server *server, const char *host, uint1
         tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot listen: %s", uv_strerror(err));
         return TL_ERR_FULL;
     }
-
-    server->port = bound_port(&server->listeners[0]);
     return TL_OK;
 }
 

@@ -27,7 +27,7 @@ static void set_port(union socket_address *address, uint16_t port)
     }
 }
 
-static uint16_t bound_port(int fd)
+uint16_t listen_bound_port(int fd)
 {
     union socket_address address = {.any.sa_family = AF_UNSPEC};
     socklen_t bytes = sizeof address;
@@ -77,7 +77,7 @@ static int listen_at_all(struct address_list *list, uint16_t port, struct listen
         int fd = listen_at(&list->at[i], list->count == 1);
         if (fd >= 0) {
             sockets->fds[sockets->count++] = fd;
-            if (port == 0) port = bound_port(fd);
+            if (port == 0) port = listen_bound_port(fd);
         } else if (is_address_unavailable(errno)) {
             reason = errno;
         } else {

@@ -41,6 +41,9 @@ TL_MUST_CHECK enum tl_err listen_sockets_open(const char *host, uint16_t port,
 /* Closes the sockets that no other owner has taken. */
 void listen_sockets_close(struct listen_sockets *sockets);
 
+/* Returns a socket's port, which the kernel has chosen if port 0 was requested; 0 on error. */
+uint16_t listen_bound_port(int fd);
+
 /* Writes the addresses that are actually bound, such as "127.0.0.1:8081,[::1]:8081". Must be called
  * before another owner takes the sockets. */
 void listen_sockets_describe(const struct listen_sockets *sockets,

@@ -110,21 +110,13 @@ static bool fix_link(struct injection *injection, const json_t *to)
 
 /* ---- the process and its disk ---- */
 
-static bool parse_ms(const json_t *ms, uint32_t ms_max, uint32_t *out_ms)
-{
-    double value = json_number_value(ms);
-    if (!json_is_number(ms) || value < 0 || value > ms_max) return false;
-    *out_ms = (uint32_t)value;
-    return (double)*out_ms >= value;
-}
-
 /* Pauses the event loop. The response is sent before the loop polls again, and thus before the
  * pause begins. */
 static bool pause_loop(struct injection *injection, const json_t *ms)
 {
-    uint32_t pause_ms;
-    if (!parse_ms(ms, FAULT_PAUSE_MS_MAX, &pause_ms)) return false;
-    fault_pause(injection->server->pump, pause_ms);
+    uint64_t pause_ms;
+    if (!admin_parse_number(ms, FAULT_PAUSE_MS_MAX, &pause_ms)) return false;
+    fault_pause(injection->server->pump, (uint32_t)pause_ms);
     set_line(injection, "Pausing for %u ms", (unsigned)pause_ms);
     observer_record_fault(injection->server, CLUSTER_EVENT_WARNING, "paused %s for %u ms",
                           own_address(injection), (unsigned)pause_ms);
@@ -147,9 +139,9 @@ static void set_disk_delay(struct injection *injection, uint32_t delay_ms)
 
 static bool slow_disk(struct injection *injection, const json_t *ms)
 {
-    uint32_t delay_ms;
-    if (!parse_ms(ms, FAULT_SLOW_DISK_MS_MAX, &delay_ms)) return false;
-    set_disk_delay(injection, delay_ms);
+    uint64_t delay_ms;
+    if (!admin_parse_number(ms, FAULT_SLOW_DISK_MS_MAX, &delay_ms)) return false;
+    set_disk_delay(injection, (uint32_t)delay_ms);
     if (delay_ms > 0) {
         set_line(injection, "Each log flush takes %u ms longer", (unsigned)delay_ms);
     } else {

@@ -122,13 +122,10 @@ static uint64_t default_group(const struct exchange *exchange)
 static bool parse_number(struct exchange *exchange, const struct query_param *param, uint64_t min,
                          uint64_t max, uint64_t *out_value)
 {
-    if (!param->is_present) return true;
-    if (parse_u64(param->value, out_value) && *out_value >= min && *out_value <= max) return true;
     char expected[80];
     (void)text_format(expected, sizeof expected, "an integer from %llu to %llu",
                       (unsigned long long)min, (unsigned long long)max);
-    respond_failure(exchange, exchange_wrong_param(exchange, param->name, expected));
-    return false;
+    return exchange_parse_number(exchange, param, min, max, expected, out_value);
 }
 
 /* Parses a request for entries. If it is invalid, responds with an error and returns false. */

@@ -912,6 +912,14 @@ void respond_condition_failed(struct exchange *exchange, uint64_t revision);
 void respond_operation_failed(struct exchange *exchange, const struct failure *failure,
                               const char *branch, uint64_t position);
 
+/* Sets the revision and the causal token that the response reports. */
+static inline void exchange_set_position(struct exchange *exchange, uint64_t revision,
+                                         uint64_t time_us)
+{
+    exchange->has_position = true;
+    exchange->revision = revision;
+    exchange->causal_token_us = time_us;
+}
 /* Returns whether `err` is TL_OK, and otherwise responds with its failure. */
 static inline bool exchange_expect_ok(struct exchange *exchange, enum tl_err err)
 {
@@ -976,6 +984,10 @@ bool exchange_parse_dry_run(struct exchange *exchange, bool *out_is_dry_run);
 /* Parses a parameter that is absent, 0 or 1. Otherwise responds with an error and returns false. */
 bool exchange_parse_flag(struct exchange *exchange, const struct query_param *param,
                          bool *out_flag);
+/* Parses a parameter that is absent, which leaves *value unchanged, or a number in [min, max].
+ * Otherwise responds that the parameter must be `expected`, and returns false. */
+bool exchange_parse_number(struct exchange *exchange, const struct query_param *param, uint64_t min,
+                           uint64_t max, const char *expected, uint64_t *value);
 /* Returns the failure for a key or bound that is too long, or NULL. */
 const struct failure *http_check_key_bytes(size_t key_bytes);
 /* Decodes and checks the key that follows `prefix` in the path. */

@@ -150,9 +150,8 @@ static void view_now(struct exchange *exchange)
         return;
     }
 
-    exchange->has_position = true;
-    exchange->revision = node_applied_revision(server->node, exchange->group);
-    exchange->causal_token_us = node_applied_time_us(server->node, exchange->group);
+    exchange_set_position(exchange, node_applied_revision(server->node, exchange->group),
+                          node_applied_time_us(server->node, exchange->group));
     exchange->applied = applied;
     exchange->on_view(exchange, TL_OK, reader);
     view_end(reader);
@@ -379,9 +378,7 @@ static void on_row_fetched(struct exchange *exchange, enum tl_err err, uint32_t 
 {
     (void)at;
     if (fetch_has_result(err)) {
-        exchange->has_position = true;
-        exchange->revision = result->revision;
-        exchange->causal_token_us = result->time_us;
+        exchange_set_position(exchange, result->revision, result->time_us);
         if (exchange->may_be_tentative && give_tentative_row(exchange, result->rows)) return;
     }
     if (err != TL_OK) {

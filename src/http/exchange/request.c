@@ -76,6 +76,14 @@ bool exchange_parse_flag(struct exchange *exchange, const struct query_param *pa
     return false;
 }
 
+bool exchange_parse_number(struct exchange *exchange, const struct query_param *param, uint64_t min,
+                           uint64_t max, const char *expected, uint64_t *value)
+{
+    if (!param->is_present || parse_u64_between(param->value, min, max, value)) return true;
+    respond_failure(exchange, exchange_wrong_param(exchange, param->name, expected));
+    return false;
+}
+
 bool exchange_parse_dry_run(struct exchange *exchange, bool *out_is_dry_run)
 {
     struct query_param param = {.name = "dry_run"};

@@ -37,9 +37,7 @@ static void on_write_done(struct node_write *write, enum tl_err err, const struc
 
     exchange->is_tentative = err == TL_OK && write->is_tentative;
     if (err == TL_OK && !write->is_tentative) { /* a tentative write is not in the log yet */
-        exchange->has_position = true;
-        exchange->revision = result->group_revision;
-        exchange->causal_token_us = result->time_us;
+        exchange_set_position(exchange, result->group_revision, result->time_us);
         uint64_t *written_us = &exchange->server->written_time_us;
         if (write->group == NODE_DATA_GROUP) *written_us = TL_MAX(*written_us, result->time_us);
     }

@@ -125,9 +125,7 @@ static void on_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
 {
     (void)at;
     if (!exchange_expect_ok(exchange, err)) return;
-    exchange->has_position = true;
-    exchange->revision = result->revision;
-    exchange->causal_token_us = result->time_us;
+    exchange_set_position(exchange, result->revision, result->time_us);
     respond_page(exchange, result->rows);
 }
 

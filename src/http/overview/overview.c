@@ -96,23 +96,14 @@ static void on_histories(struct exchange *exchange, struct round *round, const v
     respond_json(exchange, 200, &text);
 }
 
-/* Parses an optional number. Responds with an error and returns false if it is out of range. */
-static bool parse_number(struct exchange *exchange, const struct query_param *param, uint64_t min,
-                         uint64_t max, const char *expected, uint64_t *value)
-{
-    if (!param->is_present) return true;
-    if (parse_u64(param->value, value) && *value >= min && *value <= max) return true;
-    respond_failure(exchange, exchange_wrong_param(exchange, param->name, expected));
-    return false;
-}
-
 void overview_history_serve(struct exchange *exchange)
 {
     _Static_assert(TABLETS_COUNT == 24, "the message names it");
     struct query_param param = {.name = "group"};
     uint64_t group = NODE_DATA_GROUP;
     if (!exchange_expect_get(exchange, &param, 1) ||
-        !parse_number(exchange, &param, 0, TABLETS_COUNT, "a number from 0 to 24", &group)) {
+        !exchange_parse_number(exchange, &param, 0, TABLETS_COUNT, "a number from 0 to 24",
+                               &group)) {
         return;
     }
     inquirer_ask(exchange, INQUIRY_HISTORY, (raft_group)group, on_histories, NULL);
@@ -244,10 +235,10 @@ void events_serve(struct exchange *exchange)
     struct events_query *query = exchange_alloc(exchange, sizeof *query);
     *query = (struct events_query){.limit = EVENTS_LIMIT_DEFAULT};
     if (!exchange_expect_get(exchange, params, TL_COUNT_OF(params)) ||
-        !parse_number(exchange, &params[0], 0, UINT64_MAX, "a time in milliseconds since 1970",
-                      &query->since_ms) ||
-        !parse_number(exchange, &params[1], 1, EVENTS_LIMIT_MAX, "a number from 1 to 1000",
-                      &query->limit)) {
+        !exchange_parse_number(exchange, &params[0], 0, UINT64_MAX,
+                               "a time in milliseconds since 1970", &query->since_ms) ||
+        !exchange_parse_number(exchange, &params[1], 1, EVENTS_LIMIT_MAX, "a number from 1 to 1000",
+                               &query->limit)) {
         return;
     }
     inquirer_ask(exchange, INQUIRY_EVENTS, 0, on_events, query);
