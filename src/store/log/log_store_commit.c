@@ -40,6 +40,16 @@ enum tl_err log_commit_corrupt(const struct log_commit *commit, raft_index index
     return log_store_corrupt(commit->store, commit->group->group, index, reason, commit->fault);
 }
 
+enum tl_err log_commit_create_database(const struct log_commit *commit, const char *name,
+                                       bool *exists, MDB_dbi *dbi)
+{
+    if (*exists) return TL_OK;
+    int rc = mdb_dbi_open(commit->txn, name, MDB_CREATE | MDB_INTEGERKEY, dbi);
+    if (rc != MDB_SUCCESS) return log_commit_fail(commit, rc, "creating a database", 0);
+    *exists = true; /* no undo needed: a failed commit disables the store */
+    return TL_OK;
+}
+
 enum tl_err log_commit_fail(const struct log_commit *commit, int rc, const char *call,
                             raft_index index)
 {

@@ -110,14 +110,9 @@ enum tl_err log_commit_put_active(const struct log_commit *commit, uint64_t tabl
 {
     struct log_store *store = commit->store;
     TL_ASSERT(table_number > commit->group->pending.table_number); /* invariant I7 */
-    if (!store->has_active) {
-        int rc = mdb_dbi_open(commit->txn, LOG_STORE_NAME_ACTIVE, MDB_CREATE | MDB_INTEGERKEY,
-                              &store->dbi_active);
-        if (rc != MDB_SUCCESS) {
-            return log_commit_fail(commit, rc, "creating a database", 0);
-        }
-        store->has_active = true; /* no undo needed: a failed commit disables the store */
-    }
+    enum tl_err err = log_commit_create_database(commit, LOG_STORE_NAME_ACTIVE, &store->has_active,
+                                                 &store->dbi_active);
+    if (err != TL_OK) return err;
 
     raft_group group = commit->group->group;
     uint8_t bytes[LOG_NUMBER_BYTES];

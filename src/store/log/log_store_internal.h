@@ -389,6 +389,9 @@ TL_MUST_CHECK enum tl_err log_verify_run(
 /* Empties the log, which then continues after `base`. */
 TL_MUST_CHECK enum tl_err log_commit_empty(const struct log_commit *commit,
                                            const struct raft_base *base);
+/* Creates a database with integer keys, unless *exists is already set. */
+TL_MUST_CHECK enum tl_err log_commit_create_database(const struct log_commit *commit,
+                                                     const char *name, bool *exists, MDB_dbi *dbi);
 /* Records the number of the table that the group uses. */
 TL_MUST_CHECK enum tl_err log_commit_put_active(const struct log_commit *commit,
                                                 uint64_t table_number);

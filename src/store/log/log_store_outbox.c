@@ -117,22 +117,13 @@ static enum tl_err remove_entry(const struct log_commit *commit, uint64_t number
     return log_commit_fail(commit, rc, "deleting from the outbox", number);
 }
 
-static enum tl_err open_database(const struct log_commit *commit)
-{
-    struct log_store *store = commit->store;
-    if (store->has_outbox) return TL_OK;
-    int rc = mdb_dbi_open(commit->txn, LOG_STORE_NAME_OUTBOX, MDB_CREATE | MDB_INTEGERKEY,
-                          &store->dbi_outbox);
-    if (rc != MDB_SUCCESS) return log_commit_fail(commit, rc, "creating a database", 0);
-    store->has_outbox = true; /* no undo needed: a failed commit disables the store */
-    return TL_OK;
-}
-
 enum tl_err log_commit_outbox(const struct log_commit *commit, const struct outbox_op *op)
 {
     TL_ASSERT(commit->group == NULL); /* so that errors are not attributed to a group */
     TL_ASSERT(op->removed <= op->head.number);
-    enum tl_err err = open_database(commit);
+    struct log_store *store = commit->store;
+    enum tl_err err = log_commit_create_database(commit, LOG_STORE_NAME_OUTBOX, &store->has_outbox,
+                                                 &store->dbi_outbox);
     const struct outbox_entry *entry = op->added;
     for (uint32_t i = 0; i < op->added_count && err == TL_OK; i++) {
         /* never read the last entry's `next`, which the loop thread may write */

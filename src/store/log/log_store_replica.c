@@ -10,14 +10,10 @@
 static enum tl_err put_replica(const struct log_commit *commit)
 {
     struct log_store *store = commit->store;
-    if (!store->has_replica) {
-        int rc = mdb_dbi_open(commit->txn, LOG_STORE_NAME_REPLICA, MDB_CREATE | MDB_INTEGERKEY,
-                              &store->dbi_replica);
-        if (rc != MDB_SUCCESS) {
-            return log_commit_fail(commit, rc, "creating a database", 0);
-        }
-        store->has_replica = true; /* no undo needed: a failed commit disables the store */
-    }
+    enum tl_err err = log_commit_create_database(commit, LOG_STORE_NAME_REPLICA,
+                                                 &store->has_replica, &store->dbi_replica);
+    if (err != TL_OK) return err;
+
     raft_group group = commit->group->group;
     uint8_t bytes[LOG_REPLICA_BYTES];
     log_replica_encode(group, &commit->group->pending.replica, bytes);
