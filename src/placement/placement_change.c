@@ -40,15 +40,6 @@ const struct tablet_replica *placement_replica(const struct placement *placement
     return NULL;
 }
 
-bool placement_has_removed(const struct placement *placement, raft_id id)
-{
-    TL_ASSERT(placement->removed_count <= PLACEMENT_REMOVED_MAX);
-    for (uint32_t i = 0; i < placement->removed_count; i++) {
-        if (placement->removed[i] == id) return true;
-    }
-    return false;
-}
-
 static struct placement_member *find_at(struct placement *placement, const char *address,
                                         enum member_role role)
 {

@@ -51,8 +51,9 @@ void placement_from_genesis(struct placement *placement, const struct genesis *g
     }
 }
 
-static bool is_removed(const struct placement *placement, raft_id id)
+bool placement_has_removed(const struct placement *placement, raft_id id)
 {
+    TL_ASSERT(placement->removed_count <= PLACEMENT_REMOVED_MAX);
     for (uint32_t i = 0; i < placement->removed_count; i++) {
         if (placement->removed[i] == id) {
             return true;
@@ -145,8 +146,9 @@ bool placement_is_valid(const struct placement *placement)
     for (uint32_t i = 0; i < placement->members_count; i++) {
         const struct placement_member *member = &placement->members[i];
         raft_id id = store_id_raft(&member->member.store_id);
-        if (genesis_ids_clash(&placement->genesis, id, RAFT_ID_NONE) || is_removed(placement, id) ||
-            member->role < MEMBER_SUCCESSOR || member->role > MEMBER_LEAVING ||
+        if (genesis_ids_clash(&placement->genesis, id, RAFT_ID_NONE) ||
+            placement_has_removed(placement, id) || member->role < MEMBER_SUCCESSOR ||
+            member->role > MEMBER_LEAVING ||
             (member->shard != 0 && !has_shard(placement, member->shard))) {
             return false;
         }

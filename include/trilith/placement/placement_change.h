@@ -56,7 +56,6 @@ bool placement_wants_vote(const struct placement *placement, raft_group group, r
 uint32_t placement_active_count(const struct placement *placement);
 /* Returns whether the placement lists a replica of the group on the store. */
 bool placement_gives(const struct placement *placement, raft_id store, raft_group group);
-bool placement_has_removed(const struct placement *placement, raft_id id);
 /* Returns the active member that has the address, or NULL. */
 const struct placement_member *placement_holder(const struct placement *placement,
                                                 const char *address);

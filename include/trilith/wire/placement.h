@@ -97,6 +97,9 @@ void placement_from_genesis(struct placement *placement, const struct genesis *g
  * to existing shards, replicas to members, and each tablet has a wanted replica. */
 bool placement_is_valid(const struct placement *placement);
 
+/* Returns whether the placement lists the store as removed. */
+bool placement_has_removed(const struct placement *placement, raft_id id);
+
 /* Returns whether the placement's encoding has the extension (src/wire/FORMAT.md 9). */
 bool placement_is_extended(const struct placement *placement);
 

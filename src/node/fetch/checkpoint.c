@@ -103,14 +103,6 @@ static void send_command(struct checkpoint_run *run, raft_group group, enum comm
 
 /* ---- the requests ---- */
 
-static uint64_t id_of(const struct node_write *request)
-{
-    struct command command;
-    enum tl_err err = command_decode(entry_payload(request->entry), &command);
-    TL_ASSERT(err == TL_OK); /* the leader has decoded the command before */
-    return command.checkpoint_id;
-}
-
 /* Begins a checkpoint for the waiting requests. At most one of them may name its id. */
 static void begin_run(struct node *node)
 {
@@ -121,7 +113,7 @@ static void begin_run(struct node *node)
     run->limit_ns = node_hold_limit(node).ns;
     for (struct node_write *request = node->checkpoints.requests.first; request != NULL;
          request = request->next) {
-        uint64_t id = id_of(request);
+        uint64_t id = node_write_command(request).checkpoint_id;
         request->is_served = id == CHECKPOINT_ANY || run->id == CHECKPOINT_ANY;
         if (run->id == CHECKPOINT_ANY) run->id = id;
     }
@@ -153,7 +145,8 @@ static void end_run(struct node *node)
     for (struct node_write *request = node->checkpoints.requests.first; request != NULL;) {
         bool is_served = request->is_served;
         request->is_served = false;
-        if (!is_served || (may_repeat && id_of(request) == CHECKPOINT_ANY)) {
+        if (!is_served ||
+            (may_repeat && node_write_command(request).checkpoint_id == CHECKPOINT_ANY)) {
             request = request->next;
             continue;
         }
