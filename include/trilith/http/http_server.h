@@ -25,14 +25,14 @@ struct http_server_options {
     const char *address;         /* this node's address, for Trilith-Node; borrowed until destroy */
     const char *version;         /* the program's version; static, without quotes */
     const char *data_dir;        /* where events are stored, or NULL; borrowed until open returns */
-    uint64_t request_timeout_ns; /* --request-timeout, 5 s */
-    uint64_t progress_interval_ns; /* --watch-progress-interval, 30 s */
-    uint32_t value_bytes_max;      /* --max-value-size, 1 MiB */
-    uint32_t request_bytes_max;    /* --max-request-size, 1.5 MiB, for etcd's API */
-    uint32_t txn_ops_max;          /* --max-txn-ops, 128, for etcd's API */
-    uint32_t idempotency_records;  /* --idempotency-records, 262,144 */
+    uint64_t request_timeout_ns; /* --request-timeout */
+    uint64_t progress_interval_ns; /* --watch-progress-interval */
+    uint32_t value_bytes_max;      /* --max-value-size */
+    uint32_t request_bytes_max;    /* --max-request-size, for etcd's API */
+    uint32_t txn_ops_max;          /* --max-txn-ops, for etcd's API */
+    uint32_t idempotency_records;  /* --idempotency-records */
     uint32_t connections_max; /* the connection limit, which leaves descriptors for other uses */
-    /* --client-memory (256 MiB), the limit for incomplete bodies and unsent responses. */
+    /* --client-memory, the limit for incomplete bodies and unsent responses. */
     size_t held_bytes_max;
     bool has_fault_injection; /* --enable-fault-injection, for /v1/faults and /v1/debug */
     bool has_string_lists; /* --list-format string, for lists and shard ids of /key-value-store */

@@ -199,12 +199,12 @@ struct node_options {
     const char *data_dir;
     bool allow_any_fs;
     uint32_t data_groups_count;   /* number of data groups without shards; default 1 */
-    uint64_t log_retain_bytes;    /* size of the log that is retained; default 128 MiB */
+    uint64_t log_retain_bytes;    /* size of the log that is retained (--log-retain) */
     uint64_t log_prefill_bytes;   /* size of the log's file that is preallocated; default 128 MiB */
     size_t log_map_bytes;         /* size limit of the log; default 64 GiB */
-    size_t table_map_bytes;       /* size limit of each table (--map-size); default 1 TiB */
+    size_t table_map_bytes;       /* size limit of each table (--map-size) */
     size_t map_headroom_bytes;    /* size of each LMDB map beyond its limit; default 64 GiB */
-    uint64_t election_timeout_ns; /* Raft's election timeout; default 300 ms */
+    uint64_t election_timeout_ns; /* Raft's election timeout (--election-timeout) */
     /* How much longer a node that has seen pauses waits for a silent leader; default 1.2 s. With 0
      * it is never patient. */
     uint64_t patience_ns;
@@ -212,7 +212,7 @@ struct node_options {
     /* The time from a memtable's first entry until it is frozen; default 5 s. Under load the time
      * is up to 6 times as long. */
     uint64_t memtable_age_ns;
-    uint64_t flush_bytes; /* --flush-memory; default 256 MiB */
+    uint64_t flush_bytes; /* --flush-memory */
     /* The part of flush_bytes that is used while the flushes keep up easily; default 56 MiB. */
     uint64_t small_flush_bytes;
     /* The highest factor of the size of memtables, and of their age under load; at most
@@ -229,13 +229,13 @@ struct node_options {
     uint32_t snapshot_chunk_bytes;
     uint32_t idempotency_records; /* --idempotency-records; 0 to use the limit in each command */
     bool has_tentative_writes;    /* --tentative-writes */
-    size_t history_bytes;         /* --history; default 64 MiB */
+    size_t history_bytes;         /* --history */
     size_t history_extra_bytes;   /* the further memory for events on demand; default 0 */
     uint64_t history_demand_ns;   /* 0 for HISTORY_DEMAND_NS; shorter in the simulator */
     bool awaits_restore;          /* --await-restore */
-    uint64_t scrub_interval_ns;   /* --scrub-interval; default 24 h; 0 to scrub only on request */
-    uint64_t replace_after_ns;    /* --replace-after; default 10 min; 0 to replace no member */
-    uint64_t remove_after_ns;     /* --remove-after; default 0, to remove no member */
+    uint64_t scrub_interval_ns;   /* --scrub-interval; 0 to scrub only on request */
+    uint64_t replace_after_ns;    /* --replace-after; 0 to replace no member */
+    uint64_t remove_after_ns;     /* --remove-after; 0 to remove no member */
     uint64_t defrag_after_ns;     /* --defrag-after; 0 to rewrite tables only on request */
     bool skips_start_check;       /* --skip-start-check */
     /* The highest format version of a new cluster; default FORMATS_NEWEST, less in tests. */
@@ -245,7 +245,9 @@ struct node_options {
     uint64_t free_bytes_min;
 };
 
-/* Sets all fields to 0 or to the default named in their comment. */
+/* Sets all fields to 0 or to the default named in their comment. log_retain_bytes, table_map_bytes,
+ * election_timeout_ns, flush_bytes, history_bytes, scrub_interval_ns and replace_after_ns get the
+ * defaults of their options (base/option_table.h). */
 void node_options_init(struct node_options *options);
 
 /* Opens the data directory, recovers the log and all groups, and logs how many entries have to be

@@ -84,6 +84,26 @@ Test(options, address_alone_is_a_one_node_cluster_with_all_defaults)
 #endif
 }
 
+/* Nodes that are opened without trilithd, as in the simulator, must have the same defaults. */
+Test(options, defaults_are_those_of_node_options_init)
+{
+    struct node_options defaults;
+    node_options_init(&defaults);
+    cr_assert_eq(parse(A), TL_OK, "%s", message);
+    cr_assert_eq(options.node.log_retain_bytes, defaults.log_retain_bytes);
+    cr_assert_eq(options.node.election_timeout_ns, defaults.election_timeout_ns);
+    cr_assert_eq(options.node.flush_bytes, defaults.flush_bytes);
+    cr_assert_eq(options.node.small_flush_bytes, defaults.small_flush_bytes);
+    cr_assert_eq(options.node.history_bytes, defaults.history_bytes);
+    cr_assert_eq(options.node.scrub_interval_ns, defaults.scrub_interval_ns);
+    cr_assert_eq(options.node.replace_after_ns, defaults.replace_after_ns);
+#ifndef TL_SMALL_MAPS
+    cr_assert_eq(options.maps.table_bytes, defaults.table_map_bytes);
+    cr_assert_eq(options.maps.log_bytes, defaults.log_map_bytes);
+    cr_assert_eq(options.maps.headroom_bytes, defaults.map_headroom_bytes);
+#endif
+}
+
 Test(options, view_is_taken_in_order_with_peer_ports)
 {
     cr_assert_eq(parse("--address b:81 --view a:80,b:81/7000,[::1]:82"), TL_OK, "%s", message);
