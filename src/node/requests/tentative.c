@@ -167,9 +167,7 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
 {
     struct node *node = group->node;
     struct node_outbox *outbox = &node->outbox;
-    struct command command;
-    enum tl_err err = command_decode(entry_payload(write->entry), &command);
-    TL_ASSERT(err == TL_OK); /* this node encoded the command itself */
+    const struct command command = node_write_command(write);
     TL_ASSERT(command.type == COMMAND_PUT || command.type == COMMAND_DELETE);
 
     struct row_header row = {.revision = 0};
@@ -208,10 +206,7 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
 bool node_write_is_held(const struct node *node, const struct node_write *write)
 {
     if (!write->may_be_tentative || node->outbox.entries.count == 0) return false;
-    struct command command;
-    enum tl_err err = command_decode(entry_payload(write->entry), &command);
-    TL_ASSERT(err == TL_OK); /* this node encoded the command itself */
-    return outbox_holds(&node->outbox.entries, command.key);
+    return outbox_holds(&node->outbox.entries, node_write_command(write).key);
 }
 
 struct outbox_entry *node_take_unwritten(struct node *node)
