@@ -6,19 +6,9 @@
 
 static bool parse(struct bytes text, uint64_t default_unit_ms, uint64_t *out_ms)
 {
-    const struct {
-        const char *name;
-        uint64_t ms;
-    } units[] = {{"", default_unit_ms}, {"ms", 1},      {"s", 1000},
-                 {"m", 60000},          {"h", 3600000}, {"d", 86400000}};
-
-    uint64_t number;
-    if (!parse_u64_prefix(&text, &number)) return false;
-    for (size_t i = 0; i < TL_COUNT_OF(units); i++) {
-        if (!bytes_equal(text, bytes_of(units[i].name))) continue;
-        return !__builtin_mul_overflow(number, units[i].ms, out_ms);
-    }
-    return false;
+    const struct decimal_unit units[] = {{"", default_unit_ms}, {"ms", 1},      {"s", 1000},
+                                         {"m", 60000},          {"h", 3600000}, {"d", 86400000}};
+    return parse_u64_with_unit(text, units, TL_COUNT_OF(units), out_ms);
 }
 
 bool duration_parse_ms(struct bytes text, uint64_t *out_ms)

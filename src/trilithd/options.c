@@ -58,18 +58,9 @@
 /* Parses digits and an optional unit. Signs, spaces and fractions are refused. */
 static bool parse_size(struct bytes text, uint64_t *out_bytes)
 {
-    static const struct {
-        const char *name;
-        uint64_t factor;
-    } units[] = {{"", 1}, {"KiB", KIB}, {"MiB", MIB}, {"GiB", GIB}, {"TiB", TIB}};
-
-    uint64_t number;
-    if (!parse_u64_prefix(&text, &number)) return false;
-    for (size_t i = 0; i < TL_COUNT_OF(units); i++) {
-        if (!bytes_equal(text, bytes_of(units[i].name))) continue;
-        return !__builtin_mul_overflow(number, units[i].factor, out_bytes);
-    }
-    return false;
+    static const struct decimal_unit units[] = {
+        {"", 1}, {"KiB", KIB}, {"MiB", MIB}, {"GiB", GIB}, {"TiB", TIB}};
+    return parse_u64_with_unit(text, units, TL_COUNT_OF(units), out_bytes);
 }
 
 /* Parses the text of a TIME, SIZE or COUNT. The only time that needs no unit is "0". */

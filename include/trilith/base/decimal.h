@@ -45,6 +45,27 @@ static inline bool parse_u64(struct bytes text, uint64_t *out_value)
     return parse_u64_between(text, 0, UINT64_MAX, out_value);
 }
 
+struct decimal_unit {
+    const char *name; /* "" for a number without a unit */
+    uint64_t factor;
+};
+
+/* Parses digits that are followed by the name of one of the units, and multiplies the number by
+ * that unit's factor. Returns false if the product does not fit 64 bits. */
+static inline bool parse_u64_with_unit(struct bytes text, const struct decimal_unit *units,
+                                       size_t units_count, uint64_t *out_value)
+{
+    uint64_t value;
+    if (!parse_u64_prefix(&text, &value)) return false;
+    for (size_t i = 0; i < units_count; i++) {
+        if (!bytes_equal(text, bytes_of(units[i].name))) continue;
+        if (__builtin_mul_overflow(value, units[i].factor, &value)) return false;
+        *out_value = value;
+        return true;
+    }
+    return false;
+}
+
 /* Parses an optional '-' and digits. Returns false if the number does not fit int64_t. */
 static inline bool parse_i64(struct bytes text, int64_t *out_value)
 {
