@@ -2,25 +2,20 @@
 
 #include "sorter.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define CAPACITY_MIN 16u
-
-static int compare_numbers(int64_t a, int64_t b)
-{
-    return (a > b) - (a < b);
-}
 
 static int compare_targets(Etcd__SortTarget target, const Etcd__KeyValue *a,
                            const Etcd__KeyValue *b)
 {
     switch (target) {
     case ETCD__SORT_TARGET__VERSION:
-        return compare_numbers(a->version, b->version);
+        return TL_COMPARE(a->version, b->version);
     case ETCD__SORT_TARGET__CREATE:
-        return compare_numbers(a->create_revision, b->create_revision);
+        return TL_COMPARE(a->create_revision, b->create_revision);
     case ETCD__SORT_TARGET__MOD:
-        return compare_numbers(a->mod_revision, b->mod_revision);
+        return TL_COMPARE(a->mod_revision, b->mod_revision);
     case ETCD__SORT_TARGET__VALUE:
         return bytes_compare(bytes_of_field(a->value), bytes_of_field(b->value));
     default:
@@ -42,8 +37,7 @@ static size_t bytes_of_row(const Etcd__KeyValue *row)
 
 static Etcd__KeyValue *copy_row(struct sorter *sorter, const Etcd__KeyValue *row)
 {
-    Etcd__KeyValue *copy = malloc(bytes_of_row(row));
-    TL_ASSERT(copy != NULL);
+    Etcd__KeyValue *copy = xmalloc(bytes_of_row(row));
     *copy = *row;
     copy->key.data = memcpy(copy + 1, row->key.data, row->key.len);
     copy->value.data = copy->key.data + row->key.len;
@@ -70,8 +64,7 @@ static void push(struct sorter *sorter, Etcd__KeyValue *row)
 {
     if (sorter->count == sorter->capacity) {
         size_t capacity = TL_MAX(2 * sorter->capacity, CAPACITY_MIN);
-        sorter->rows = realloc(sorter->rows, capacity * sizeof sorter->rows[0]);
-        TL_ASSERT(sorter->rows != NULL);
+        sorter->rows = xrealloc(sorter->rows, capacity * sizeof sorter->rows[0]);
         sorter->bytes += (capacity - sorter->capacity) * sizeof sorter->rows[0];
         sorter->capacity = capacity;
     }

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "cli.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"
 
@@ -32,14 +33,14 @@ struct cli_bytes cli_decode(const json_t *object, const char *name, const char *
 void cli_encode(json_t *object, const char *name, const char *encoding_name, const void *data,
                 size_t data_bytes)
 {
-    const struct bytes bytes = bytes_make(data, data_bytes);
+    /* Jansson refuses a null pointer even for an empty string. */
+    const struct bytes bytes = bytes_make(data_bytes > 0 ? data : "", data_bytes);
     if (utf8_is_valid(bytes)) {
         cli_json_put(object, name, json_stringn_nocheck((const char *)bytes.data, bytes.count));
         return;
     }
     size_t count = base64_encoded_bytes(bytes.count);
-    char *text = malloc(count);
-    TL_ASSERT(text != NULL);
+    char *text = xmalloc(count);
     base64_encode(bytes, text);
     cli_json_put(object, name, json_stringn_nocheck(text, count));
     cli_json_put(object, encoding_name, json_string("base64"));
