@@ -235,8 +235,7 @@ bool backup_merge_judge(struct backup_merge *merge, struct cut *out_cut)
 static uint64_t written_us(const struct backup_item *item)
 {
     struct row_header header;
-    bool is_row =
-        item->env_key.data[0] == ENV_KEY_ROW && row_decode(item->value, true, &header) == TL_OK;
+    bool is_row = env_key_has_row(item->env_key) && row_decode(item->value, true, &header) == TL_OK;
     return is_row ? header.time_us : 0;
 }
 

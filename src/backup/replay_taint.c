@@ -276,6 +276,9 @@ static bool visit_command(struct taint *taint, const struct command *command,
     case COMMAND_RELEASE:
     case COMMAND_MARK:
     case COMMAND_COMPACT:
+    case COMMAND_RULE: /* taint_apply() counts all versions as lost */
+    case COMMAND_SWEEP:
+    case COMMAND_PURGE:
         return false;
     default:
         if (command_row(command->type)->class == CMD_CLASS_KEY) break;
@@ -385,6 +388,9 @@ enum tl_err taint_apply(struct taint *taint, const struct buf *entry)
 
     struct group_state *group = &taint->state->group;
     group->lease_time_us = TL_MAX(group->lease_time_us, command.stamp_us);
+    /* A skipped write leaves no version, and a sweep takes a lost row for a deleted one. */
+    if (!hash_equal(group->versions_digest, (struct hash128){0, 0}))
+        key_ranges_add(&taint->table->lost, ENV_KEY_VERSIONS, none, none);
     bool may_be_unexecuted = is_execution_unknown(taint, &command, entry_time_us(entry));
     bool is_unknown = may_be_unexecuted || visit_command(taint, &command, entry, false);
     if (is_unknown) {

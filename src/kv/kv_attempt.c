@@ -43,7 +43,6 @@ static struct command command_of_intent(const struct attempt_item *intent)
 {
     return (struct command){.type = COMMAND_TXN,
                             .format = intent->format,
-                            .author = intent->author,
                             .origin = intent->origin,
                             .value_bytes_max = intent->value_bytes_max,
                             .value = intent->part};
@@ -101,11 +100,10 @@ static bool load_item(void *context, struct bytes env_key, struct bytes value)
     return true;
 }
 
-enum tl_err kv_state_load(struct kv_state *state, struct kv_table *table)
+enum tl_err kv_attempts_load(struct kv_state *state, struct kv_table *table)
 {
     static const uint8_t kind = ENV_KEY_INTENT;
     _Static_assert(ENV_KEY_COMMIT == ENV_KEY_INTENT + 1, "one walk finds both kinds");
-    if (state->attempts.is_loaded) return TL_OK;
 
     struct loading loading = {.attempts = &state->attempts};
     enum tl_err err = kv_table_walk(table, bytes_make(&kind, 1), load_item, &loading);
@@ -300,6 +298,8 @@ static enum tl_err finish(struct kv_apply *apply, const struct command *command,
                                 .ops_count = part->ops_count[step.outcome]};
         struct kv_result executed = {.status = KV_TXN}; /* the votes had the results (A1) */
         apply->needs_results = false;
+        apply->author = intent.author;
+        apply->attempt_us = step.id.start_us;
         err = kv_txn_run(apply, &own, &run, &executed);
         txn_destroy(part);
         if (err != TL_OK) return err;
@@ -369,6 +369,7 @@ static enum tl_err decide(struct kv_apply *apply, const struct command *command,
     if (apply->group.commits_count >= KV_COMMITS_MAX) return TL_OK;
 
     struct txn *part = txn_of_command(command);
+    apply->attempt_us = step.id.start_us;
     enum txn_branch branch = TXN_ELSE;
     enum tl_err err = step.conditions_hold ? kv_txn_choose(apply, command, part, &branch) : TL_OK;
     const struct verdict *verdict = &step.verdicts[branch];

@@ -2,7 +2,8 @@
  *
  * Role:       One entry being applied; rows (kv_row.c); transactions (kv_txn.c); idempotency
  *             records (kv_records.c); new values (kv_value.c); deadlines and leases (kv_lease.c);
- *             deletions of many keys (kv_deletion.c); transactions across tablets (kv_attempt.c).
+ *             deletions of many keys (kv_deletion.c); transactions across tablets (kv_attempt.c);
+ *             lasting versions (kv_versions.c, kv_sweep.c).
  * Thread:     as kv_state.h.
  */
 
@@ -29,6 +30,12 @@ struct kv_apply {
     struct history *deletions; /* kv_state.deletions; may be NULL */
     size_t previous_bytes; /* total size of the previous rows in this entry's watch events so far */
     struct kv_attempts *attempts; /* points to kv_state.attempts */
+    struct kv_versions *versions; /* points to kv_state.versions */
+    /* The next three fields describe the versions that this entry writes. */
+    struct bytes author;
+    uint64_t attempt_us;
+    uint64_t stamp_us;          /* the leader's wall clock */
+    size_t versions_work_bytes; /* what the entry has written and deleted of versions so far */
     /* the results for the idempotency record, if they differ from those of the result; owned */
     struct buf *recorded_results;
     bool is_stamped; /* this field and the next six are copied to struct kv_state on success */
@@ -56,6 +63,8 @@ void kv_apply_check(const struct kv_apply *apply);
 /* Executes a command of an attempt or a checkpoint for which kv_is_blocked() is false. */
 TL_MUST_CHECK enum tl_err kv_attempt_do(struct kv_apply *apply, const struct command *command,
                                         struct kv_result *result);
+/* Indexes the intents and commit records for kv_state_load(). */
+TL_MUST_CHECK enum tl_err kv_attempts_load(struct kv_state *state, struct kv_table *table);
 void kv_attempts_clear(struct kv_attempts *attempts);
 
 /* ---- kv_records.c ---- */
@@ -144,6 +153,10 @@ struct kv_row {
 TL_MUST_CHECK enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key,
                                       struct kv_row *out_old);
 
+/* Reads any item that is encoded as a row. */
+TL_MUST_CHECK enum tl_err kv_row_read_at(struct kv_apply *apply, struct bytes env_key,
+                                         struct kv_row *out_old);
+
 /* Verifies the checksum of an existing row's value, and returns the value in *out_value. */
 TL_MUST_CHECK enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row,
                                        struct bytes *out_value);
@@ -162,8 +175,9 @@ void kv_row_encode(struct row_header *header, const struct kv_value *value, uint
 
 /* Writes the new row over `old` and updates revision, count and digest of the group. Sets revision,
  * version and number of *result. */
-void kv_row_write(struct kv_apply *apply, const struct command *command, const struct kv_row *old,
-                  const struct kv_value *value, struct kv_result *result);
+TL_MUST_CHECK enum tl_err kv_row_write(struct kv_apply *apply, const struct command *command,
+                                       const struct kv_row *old, const struct kv_value *value,
+                                       struct kv_result *result);
 
 /* Deletes the row if it exists, and sets result->status to KV_DELETED or KV_NOT_FOUND. */
 TL_MUST_CHECK enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
@@ -176,6 +190,63 @@ TL_MUST_CHECK enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key
 /* Executes a COMMAND_TOUCH whose condition holds. */
 TL_MUST_CHECK enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
                                        const struct kv_row *old, struct kv_result *result);
+
+/* ---- kv_versions.c ---- */
+
+#define SWEEP_DUE_NOW 1u         /* a sweep_due_us that has always passed */
+#define KV_ITEM_WORK_BYTES 4096u /* what a changed item adds to versions_work_bytes */
+
+TL_MUST_CHECK enum tl_err kv_item_read(struct kv_apply *apply, struct versions_key key,
+                                       struct kv_row *out_old);
+void kv_item_delete(struct kv_apply *apply, struct versions_key key, struct bytes old);
+
+/* Reads the rules for kv_state_load(). */
+TL_MUST_CHECK enum tl_err kv_rules_load(struct kv_state *state, struct kv_table *table);
+/* Stores the rules in memory after a change. Earlier pointers to their prefixes become invalid. */
+void kv_rules_store(struct kv_apply *apply);
+/* Returns the rule that keeps the versions of a key, or NULL. */
+struct version_rule *kv_rule_of(const struct kv_apply *apply, struct bytes key);
+/* Executes a COMMAND_RULE. */
+void kv_rule_set(struct kv_apply *apply, const struct command *command, struct kv_result *result);
+/* Sets the group's clock from the clock_us of a command. */
+void kv_clock_advance(struct kv_apply *apply, uint64_t stamp_us);
+/* Makes a sweep due when a key whose newest version is this deletion is to be forgotten. */
+void kv_sweep_expect(struct kv_apply *apply, const struct version_rule *rule,
+                     const struct version *deletion);
+
+/* The index of a key's versions. It has none if the key has no index. */
+struct kv_index {
+    struct bytes key;
+    struct bytes row; /* the stored index, or empty; borrowed until kv_table_end() */
+    struct version_index index;
+};
+TL_MUST_CHECK enum tl_err kv_index_read(struct kv_apply *apply, struct bytes key,
+                                        struct kv_index *out_index);
+/* Stores an index once after its changes, or deletes it if no version is left. */
+void kv_index_write(struct kv_apply *apply, const struct kv_index *index);
+/* Deletes the value with this revision, unless the index has it. */
+TL_MUST_CHECK enum tl_err kv_index_release(struct kv_apply *apply, const struct kv_index *index,
+                                           uint64_t revision);
+TL_MUST_CHECK enum tl_err kv_index_drop_oldest(struct kv_apply *apply, struct kv_index *index);
+/* Appends a version at the group's clock, and stores the index. `row` is NULL for a deletion. */
+TL_MUST_CHECK enum tl_err kv_index_append(struct kv_apply *apply, const struct version_rule *rule,
+                                          struct kv_index *index, struct version version,
+                                          const struct kv_row *row);
+
+/* Records a change that this entry has made, if a rule covers the key. `row` is the new row, or NULL
+ * after a deletion. */
+TL_MUST_CHECK enum tl_err kv_versions_record(struct kv_apply *apply, struct bytes key,
+                                             enum version_change change, const struct kv_row *row);
+/* Stores an item of a backup. */
+TL_MUST_CHECK enum tl_err kv_versions_load(struct kv_apply *apply, struct bytes env_key,
+                                           struct bytes row);
+
+/* ---- kv_sweep.c: these functions execute a COMMAND_SWEEP and a COMMAND_PURGE ---- */
+
+TL_MUST_CHECK enum tl_err kv_sweep(struct kv_apply *apply, const struct command *command,
+                                   struct kv_result *result);
+TL_MUST_CHECK enum tl_err kv_purge(struct kv_apply *apply, const struct command *command,
+                                   struct kv_result *result);
 
 /* ---- kv_deletion.c ---- */
 

@@ -130,6 +130,32 @@ static void add_load(struct prefetch *prefetch, struct bytes items)
         prefetch_add_key(prefetch, env_key);
 }
 
+/* Adds the items that a sweep or a purge visits, from the env key `start` on. */
+static void add_visited(struct prefetch *prefetch, struct bytes start, uint64_t items_max)
+{
+    const uint8_t next_kind = (uint8_t)(start.data[0] + 1);
+    const struct prefetch_range range = {.start = start,
+                                         .end = bytes_make(&next_kind, 1),
+                                         .items_max = (uint32_t)items_max + 1,
+                                         .bytes_max = SIZE_MAX,
+                                         .has_no_values = start.data[0] != ENV_KEY_ROW};
+    prefetch_add_range(prefetch, &range);
+}
+
+/* Returns which versions the command may read together with its keys. */
+static enum prefetch_versions versions_of(const struct version_rules *rules,
+                                          const struct command *command)
+{
+    if (command->type == COMMAND_PURGE) return PREFETCH_ALL_VERSIONS;
+    for (uint32_t i = 0; i < rules->count && command->type == COMMAND_SWEEP; i++) {
+        if (!rules->all[i].is_ready) return PREFETCH_ALL_VERSIONS;
+    }
+    bool may_have_rule = command_row(command->type)->class == CMD_CLASS_KEY
+                             ? version_rules_find(rules, command->key) < rules->count
+                             : rules->count > 0;
+    return may_have_rule ? PREFETCH_OUTER_VERSIONS : PREFETCH_NO_VERSIONS;
+}
+
 bool kv_prefetch_is_possible(const struct kv_state *state, const struct buf *entry)
 {
     return entry_index(entry) == state->group.index + 1 ||
@@ -150,7 +176,16 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
     if (command.has_idempotency_key)
         add_records(prefetch, state, index, command.idempotency_key, queue_position);
 
-    if (command.type == COMMAND_TICK) {
+    const struct version_rules *rules = &state->versions.rules;
+    prefetch_set_versions(prefetch, versions_of(rules, &command));
+
+    if (command.type == COMMAND_SWEEP) {
+        if (command.items_max > 0) add_visited(prefetch, kv_sweep_start(rules), command.items_max);
+    } else if (command.type == COMMAND_PURGE) {
+        uint8_t space[ENV_KEY_BYTES_MAX];
+        const struct versions_key first = {.item = VERSIONS_INDEX, .key = command.key};
+        add_visited(prefetch, versions_key_make(first, space), SWEEP_ITEMS_MAX);
+    } else if (command.type == COMMAND_TICK) {
         add_numbered(prefetch, ENV_KEY_DEADLINE, state->first_deadline_us,
                      TL_MAX(state->group.lease_time_us, command.stamp_us) + 1);
     } else if (command.type == COMMAND_REVOKE) {

@@ -63,6 +63,8 @@ enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *comman
         TL_ASSERT(is_item); /* command_decode() has checked the items */
         if (env_key.data[0] == ENV_KEY_ROW) {
             err = load_row(apply, env_key, row);
+        } else if (env_key.data[0] == ENV_KEY_VERSIONS) {
+            err = kv_versions_load(apply, env_key, row);
         } else if (env_key.data[0] == ENV_KEY_RECORD) {
             err = kv_records_load(apply, env_key, row);
         } else {
@@ -91,8 +93,14 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
     enum tl_err err = seal_decode(command->value, &seal);
     TL_ASSERT(err == TL_OK); /* command_decode() has checked the value */
 
+    /* When the seal is repeated, a sweep may have changed the versions already. */
+    bool has_rules = apply->versions->rules.count > 0;
+    bool may_differ = has_rules && group->revision != command->condition_revision;
+    struct hash128 digest = group->rows_digest;
+    digest_add(&digest, group->versions_digest);
     result->status = KV_CONDITION_FAILED;
-    if (group->rows_count != seal.rows_count || !hash_equal(group->rows_digest, seal.rows_digest)) {
+    if (group->rows_count != seal.rows_count ||
+        !(may_differ || hash_equal(digest, seal.rows_digest))) {
         return;
     }
 
@@ -105,6 +113,7 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
 
         /* Clients can retry only from now on, so the age of the loaded records counts from now. */
         group->records_restored_us = apply->time_us;
+        if (has_rules) group->sweep_due_us = SWEEP_DUE_NOW;
 
         /* The loaded rows have no events, so no watch can continue across the seal. */
         if (apply->history != NULL) history_skip(apply->history, group->revision - 1);

@@ -7,12 +7,16 @@ enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row 
     TL_ASSERT(key.count > 0);
     TL_ASSERT(key.count <= KEY_BYTES_MAX);
     uint8_t buffer[ENV_KEY_BYTES_MAX];
+    return kv_row_read_at(apply, env_key_make(ENV_KEY_ROW, key, buffer), out_old);
+}
+
+enum tl_err kv_row_read_at(struct kv_apply *apply, struct bytes env_key, struct kv_row *out_old)
+{
     *out_old = (struct kv_row){.exists = false};
     apply->cost_bytes +=
-        KV_ROW_COST_BYTES * (1 + key_excess_bytes(key.count) / SHORT_KEY_BYTES_MAX);
+        KV_ROW_COST_BYTES * (1 + key_excess_bytes(env_key.count - 1) / SHORT_KEY_BYTES_MAX);
 
-    enum tl_err err =
-        kv_table_get(apply->table, env_key_make(ENV_KEY_ROW, key, buffer), &out_old->row);
+    enum tl_err err = kv_table_get(apply->table, env_key, &out_old->row);
     if (err == TL_ERR_NOT_FOUND) {
         return TL_OK;
     }
@@ -79,8 +83,9 @@ void kv_row_encode(struct row_header *header, const struct kv_value *value, uint
     row_encode_head(header, value->content_type, out_bytes);
 }
 
-void kv_row_write(struct kv_apply *apply, const struct command *command, const struct kv_row *old,
-                  const struct kv_value *value, struct kv_result *result)
+enum tl_err kv_row_write(struct kv_apply *apply, const struct command *command,
+                         const struct kv_row *old, const struct kv_value *value,
+                         struct kv_result *result)
 {
     kv_apply_check(apply);
     /* A larger row could not be decoded. */
@@ -114,6 +119,9 @@ void kv_row_write(struct kv_apply *apply, const struct command *command, const s
     result->version = header.version;
     result->raw_number = value->raw_number;
     kv_apply_check(apply);
+    if (apply->versions->rules.count == 0) return TL_OK;
+    return kv_versions_record(apply, command->key, VERSION_PUT,
+                              &(struct kv_row){true, row, header});
 }
 
 enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct kv_row *old,
@@ -138,7 +146,7 @@ enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct
     group->rows_count--;
     group->revision = apply->revision;
     apply->expired_count += is_expired;
-    return TL_OK;
+    return kv_versions_record(apply, key, is_expired ? VERSION_EXPIRE : VERSION_DELETE, NULL);
 }
 
 enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
@@ -181,7 +189,11 @@ enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
     digest_add(&apply->group.rows_digest,
                row_element(command->key, bytes_make(row, old->row.count)));
     kv_expiry_change(apply, command->key, old->header.expiry, header.expiry);
-    return TL_OK;
+
+    /* A renewal is no version, or else the renewals of a lock would displace all others. */
+    if (expiry_is_set(old->header.expiry)) return TL_OK;
+    const struct kv_row touched = {true, bytes_make(row, old->row.count), header};
+    return kv_versions_record(apply, command->key, VERSION_TOUCH, &touched);
 }
 
 enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row, struct bytes *out_value)

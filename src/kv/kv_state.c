@@ -55,7 +55,10 @@ static void kv_state_check(const struct kv_state *state)
 void kv_state_init(struct kv_state *state, const struct group_state *from)
 {
     *state = (struct kv_state){
-        .group = *from, .attempts.is_loaded = from->intents_count + from->commits_count == 0};
+        .group = *from,
+        .attempts.is_loaded = from->intents_count + from->commits_count == 0,
+        .versions.is_loaded = hash_equal(from->versions_digest, (struct hash128){0, 0}),
+    };
     kv_state_check(state);
 }
 
@@ -63,6 +66,14 @@ void kv_state_deinit(struct kv_state *state)
 {
     buf_release(TL_TAKE(&state->results));
     kv_attempts_clear(&state->attempts);
+    buf_release(state->versions.row);
+    state->versions = (struct kv_versions){.is_loaded = false};
+}
+
+enum tl_err kv_state_load(struct kv_state *state, struct kv_table *table)
+{
+    enum tl_err err = state->attempts.is_loaded ? TL_OK : kv_attempts_load(state, table);
+    return err != TL_OK || state->versions.is_loaded ? err : kv_rules_load(state, table);
 }
 
 /* ---- one request ---- */
@@ -112,9 +123,9 @@ static enum tl_err do_key_request(struct kv_apply *apply, const struct command *
         return err;
     }
     if (result->status == KV_CREATED || result->status == KV_REPLACED) {
-        kv_row_write(apply, command, &old, &value, result);
+        err = kv_row_write(apply, command, &old, &value, result);
     }
-    return TL_OK;
+    return err;
 }
 
 /* Sets the compacted revision, below which readers withhold replaced values. The watch history is
@@ -165,6 +176,14 @@ static enum tl_err do_request(struct kv_apply *apply, const struct command *comm
         return TL_OK;
     case COMMAND_TICK:
         return kv_lease_tick(apply, result);
+
+    case COMMAND_RULE:
+        kv_rule_set(apply, command, result);
+        return TL_OK;
+    case COMMAND_SWEEP:
+        return kv_sweep(apply, command, result);
+    case COMMAND_PURGE:
+        return kv_purge(apply, command, result);
 
     case COMMAND_PREPARE:
     case COMMAND_DECIDE:
@@ -279,6 +298,8 @@ static enum tl_err apply_command(struct kv_apply *apply, struct bytes payload,
     apply->cost_bytes += payload.count;
     apply->is_stamped = command.is_timed;
     apply->group.lease_time_us = TL_MAX(apply->group.lease_time_us, command.stamp_us);
+    apply->author = command.author;
+    kv_clock_advance(apply, command.clock_us);
 
     enum tl_err err = do_command(apply, &command, &result);
     if (err != TL_OK) {
@@ -336,6 +357,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
         .history = state->history,
         .deletions = state->deletions,
         .attempts = &state->attempts,
+        .versions = &state->versions,
         .first_deadline_us = state->first_deadline_us,
         .tick_deadline_us = state->tick_deadline_us,
         .oldest_record_position = state->oldest_record_position,

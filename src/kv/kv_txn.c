@@ -371,7 +371,7 @@ static enum tl_err do_step(const struct plan *plan, struct step *step)
     if (op->type == COMMAND_DELETE) {
         err = kv_row_delete(apply, &single, &step->old, &result);
     } else {
-        kv_row_write(apply, &single, &step->old, &step->value, &result);
+        err = kv_row_write(apply, &single, &step->old, &step->value, &result);
     }
 
     step->result.status = result.status;

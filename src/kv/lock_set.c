@@ -109,10 +109,11 @@ static void visit_txn(const struct txn *txn, on_use visit, void *context);
 
 static void visit_op(const struct txn_op *op, on_use visit, void *context)
 {
-    bool is_range = command_row(op->type)->class == CMD_CLASS_RANGE;
+    enum command_class class = command_row(op->type)->class;
+    bool is_range = class == CMD_CLASS_RANGE;
     if (op->type == COMMAND_TXN) {
         visit_txn(op->nested, visit, context);
-    } else if (is_range || op->key.count > 0) {
+    } else if (is_range || (op->key.count > 0 && class != CMD_CLASS_VERSIONS)) {
         bool is_read = command_has_flag(op->type, CMD_SHARES_LOCK);
         visit(context, &(struct use){op->key, !is_read, is_range, op->value});
     }

@@ -102,6 +102,7 @@ libnode_a_SOURCES += \
     src/node/requests/renewals.c \
     src/node/requests/requests.h \
     src/node/requests/state.h \
+    src/node/requests/sweep.c \
     src/node/requests/tentative.c \
     src/node/requests/wait.c \
     src/node/requests/write.c

@@ -103,6 +103,7 @@ static void run_pass(struct node *node, uint64_t apply_limit_ns)
         node_group_copy_mark(group);
         node_group_push_writes(group);
         node_group_expire(group); /* after the touches that have waited for a lock */
+        node_group_sweep(group);
     }
     for (uint32_t i = node->groups_count; i < node->routes_count; i++) {
         route_writes(node->groups[i]);
@@ -191,6 +192,7 @@ static uint64_t next_deadline(const struct node *node)
         deadline_ns = TL_MIN(deadline_ns, group->core.deadline_ns);
         deadline_ns = TL_MIN(deadline_ns, node_group_freeze_deadline(group));
         deadline_ns = TL_MIN(deadline_ns, node_group_expiry_deadline(group));
+        deadline_ns = TL_MIN(deadline_ns, node_group_sweep_deadline(group));
         if (group->apply.has_more) deadline_ns = node->now_ns;
     }
     for (uint32_t i = 0; i < node->routes_count; i++) {

@@ -5,6 +5,7 @@
 #include "trilith/wire/attempt.h"
 #include "trilith/wire/formats.h"
 #include "trilith/wire/restore.h"
+#include "trilith/wire/versions.h"
 
 #define TYPE_AT 1u /* offset in the payload, like the other *_AT constants */
 #define FLAGS_AT 3u
@@ -110,6 +111,7 @@ static size_t value_limit(const struct command *command)
         has_value |= command->type == COMMAND_DELETE || command->type == COMMAND_INCR;
         return has_value ? VALUE_BYTES_MAX : 0;
     case CMD_CLASS_RANGE:
+    case CMD_CLASS_VERSIONS:
         return KEY_BYTES_MAX;
     case CMD_CLASS_TXN:
         return command->is_extended ? TXN_EXTENDED_BYTES_MAX : TXN_BYTES_MAX;
@@ -133,7 +135,8 @@ static bool lengths_are_valid(const struct command *command)
     /* A key is never empty, but the start of a range may be. */
     enum command_class class = command_row(command->type)->class;
     bool is_for_key = class == CMD_CLASS_KEY;
-    size_t key_limit = is_for_key || class == CMD_CLASS_RANGE ? KEY_BYTES_MAX : 0;
+    bool is_for_range = class == CMD_CLASS_RANGE || class == CMD_CLASS_VERSIONS;
+    size_t key_limit = is_for_key || is_for_range ? KEY_BYTES_MAX : 0;
     if (command->key.count > key_limit || (is_for_key && command->key.count == 0)) return false;
 
     /* Only the value of a key has a content type. */
@@ -238,6 +241,7 @@ static bool body_is_valid(const struct command *command)
 
     struct seal seal;
     struct load_traits traits;
+    struct version_rule rule;
     switch (command->type) {
     case COMMAND_TXN:
         return txn_is_valid(command);
@@ -250,9 +254,14 @@ static bool body_is_valid(const struct command *command)
                command->format_version <= FORMATS_NEWEST;
     case COMMAND_LOAD:
         return load_check_items(command->value, &traits) == NULL &&
-               traits.is_timed == command->is_timed && traits.has_records == command->has_records;
+               traits.is_timed == command->is_timed && traits.has_records == command->has_records &&
+               (!traits.has_versions || command->format != 0);
     case COMMAND_SEAL:
         return seal_decode(command->value, &seal) == TL_OK;
+    case COMMAND_RULE:
+        return rule_of_command(command, &rule);
+    case COMMAND_SWEEP:
+        return command->items_max <= SWEEP_ITEMS_MAX;
     default:
         return true;
     }

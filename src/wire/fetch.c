@@ -12,6 +12,7 @@
 #define FLAG_NO_LARGE_VALUES 16u
 #define FLAG_AT 32u
 #define FLAG_DELIMITER 64u
+#define FLAG_VERSIONS 128u
 #define REPLY_HEAD_BYTES 48u
 #define REPLY_RECORD_BYTES 32u
 #define REPLY_FLAG_LAST 1u
@@ -127,6 +128,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
     if (is_page && fetch->omits_large_values) flags |= FLAG_NO_LARGE_VALUES;
     if (fetch->is_at) flags |= FLAG_AT;
     if (is_page && fetch->delimiter.count > 0) flags |= FLAG_DELIMITER;
+    if (fetch->item != VERSIONS_NONE) flags |= FLAG_VERSIONS;
 
     size_t keys_bytes = fetch->key.count + fetch->prefix.count + fetch->start.count +
                         fetch->end.count + fetch->after.count;
@@ -155,6 +157,8 @@ struct buf *fetch_encode(const struct fetch *fetch)
     }
     if ((flags & FLAG_DELIMITER) != 0) write_block(frame, fetch->delimiter);
     if (is_events || fetch->is_at) write_u64(frame, fetch->position);
+    if (fetch->item != VERSIONS_NONE) write_u8(frame, (uint8_t)fetch->item);
+    if (fetch->item == VERSIONS_VALUE) write_u64(frame, fetch->revision);
 
     frame_seal(frame, FRAME_FETCH);
     return frame;
@@ -170,7 +174,17 @@ static struct bytes read_key(struct reader *reader)
 /* Returns whether flags and rows_max are valid for the kind. */
 static bool matches_kind(const struct fetch *fetch, uint8_t flags)
 {
+    if ((flags & FLAG_VERSIONS) != 0) {
+        bool is_row = fetch->kind == FETCH_ROW;
+        bool has_item = fetch->item == VERSIONS_INDEX ? is_row || fetch->kind == FETCH_PAGE
+                                                      : is_row && fetch->item == VERSIONS_VALUE;
+        if (!has_item || (flags & (FLAG_AT | FLAG_DELIMITER)) != 0) return false;
+        flags &= (uint8_t)~FLAG_VERSIONS;
+    }
+
     switch (fetch->kind) {
+    case FETCH_RULES:
+        return flags == 0 && fetch->rows_max == 0 && fetch->key.count == 0;
     case FETCH_ROW:
         return (flags & ~FLAG_AT) == 0 && fetch->rows_max == 0 && fetch->key.count > 0;
     case FETCH_RECORD:
@@ -200,7 +214,7 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     uint8_t flags = read_u8(&reader);
     fetch.tenant = read_u16(&reader);
     fetch.rows_max = read_u32(&reader);
-    if (reader.failed || kind < FETCH_ROW || kind > FETCH_LEASE || fetch.tenant >= TENANTS_COUNT) {
+    if (reader.failed || kind < FETCH_ROW || kind > FETCH_RULES || fetch.tenant >= TENANTS_COUNT) {
         return TL_ERR_INVALID;
     }
 
@@ -222,6 +236,8 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     if ((flags & FLAG_DELIMITER) != 0) fetch.delimiter = read_block(&reader);
     fetch.is_at = (flags & FLAG_AT) != 0;
     if (fetch.kind == FETCH_EVENTS || fetch.is_at) fetch.position = read_u64(&reader);
+    if ((flags & FLAG_VERSIONS) != 0) fetch.item = (enum versions_item)read_u8(&reader);
+    if (fetch.item == VERSIONS_VALUE) fetch.revision = read_u64(&reader);
     if (!reader_is_done(&reader) || fetch.group == 0 || !matches_kind(&fetch, flags)) {
         return TL_ERR_INVALID;
     }
@@ -355,6 +371,10 @@ bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *resul
     switch (fetch->kind) {
     case FETCH_LEASE:
         return true; /* fetch_reply_decode() has checked the page */
+    case FETCH_RULES:
+        return has_rows
+                   ? result->rows_count == 1 && is_row_of(bytes_of(FETCH_RULES_KEY), result->rows)
+                   : result->rows_count == 0;
     case FETCH_ROW:
         return result->rows_count == 1 && is_row_of(fetch->key, result->rows);
     case FETCH_PAGE:

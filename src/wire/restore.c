@@ -2,7 +2,7 @@
 
 #include "trilith/wire/restore.h"
 
-#include "trilith/wire/command.h"
+#include "trilith/wire/versions.h"
 
 /* A retry gets the result in the record, so the record must be one that a write can leave. */
 static bool check_record(struct bytes env_key, struct bytes value)
@@ -28,6 +28,11 @@ static const char *check_item(struct bytes env_key, struct bytes row, struct loa
     if (env_key.data[0] == ENV_KEY_RECORD) {
         traits->has_records = true;
         return check_record(env_key, row) ? NULL : "an idempotency record is invalid";
+    }
+
+    if (env_key.data[0] == ENV_KEY_VERSIONS) {
+        traits->has_versions = true;
+        return versions_item_is_valid(env_key, row) ? NULL : "an item of versions is invalid";
     }
 
     if (env_key.data[0] != ENV_KEY_ROW) return "an item is not a row, a lease or a record";

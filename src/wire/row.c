@@ -82,7 +82,10 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_COMMITS_COUNT 192u
 #define STATE_AT_FENCE 200u
 #define STATE_AT_HOLD 208u
-#define STATE_AT_ZERO_216 216u
+#define STATE_AT_VERSIONS_DIGEST 216u
+#define STATE_AT_CLOCK 232u
+#define STATE_AT_SWEEP_DUE 240u
+#define STATE_AT_ZERO_248 248u
 #define STATE_EXTENSION_BYTES 128u
 _Static_assert(STATE_AT_REST + STATE_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
                    GROUP_STATE_BYTES_MAX,
@@ -143,6 +146,9 @@ bool env_key_is_valid(struct bytes env_key, struct bytes value)
         return env_key.count == QUEUE_KEY_BYTES && value.count == QUEUE_ITEM_BYTES;
     case ENV_KEY_ROW:
         return env_key.count > 1 && env_key.count <= 1 + KEY_BYTES_MAX &&
+               matches_key_checksum(env_key, value);
+    case ENV_KEY_VERSIONS:
+        return env_key.count > 1 && row_has_key_checksum(value) &&
                matches_key_checksum(env_key, value);
     case ENV_KEY_RECORD:
         return env_key.count == RECORD_KEY_BYTES && matches_key_checksum(env_key, value);
@@ -413,6 +419,9 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
         put_u64(out_bytes + STATE_AT_COMMITS_COUNT, state->commits_count);
         put_u64(out_bytes + STATE_AT_FENCE, state->fence_us);
         put_u64(out_bytes + STATE_AT_HOLD, state->hold_id);
+        hash_put(out_bytes + STATE_AT_VERSIONS_DIGEST, state->versions_digest);
+        put_u64(out_bytes + STATE_AT_CLOCK, state->clock_us);
+        put_u64(out_bytes + STATE_AT_SWEEP_DUE, state->sweep_due_us);
     }
 
     if (conf.count > 0) {
@@ -435,7 +444,9 @@ static enum tl_err decode_rest(struct bytes source, struct group_state *state,
     if (conf_at == STATE_AT_REST) return TL_OK;
 
     const uint8_t *at = source.data;
-    if (!is_zero(at + STATE_AT_ZERO_216, conf_at - STATE_AT_ZERO_216)) return TL_ERR_NEWER_FORMAT;
+    size_t zero_at =
+        state->formats < FORMATS_AUTHORS ? STATE_AT_VERSIONS_DIGEST : STATE_AT_ZERO_248;
+    if (!is_zero(at + zero_at, conf_at - zero_at)) return TL_ERR_NEWER_FORMAT;
     state->compacted_revision = get_u64(at + STATE_AT_COMPACTED);
     state->record_holes_count = get_u64(at + STATE_AT_RECORD_HOLES_COUNT);
     state->sessions_count = get_u64(at + STATE_AT_SESSIONS_COUNT);
@@ -447,6 +458,9 @@ static enum tl_err decode_rest(struct bytes source, struct group_state *state,
     state->commits_count = get_u64(at + STATE_AT_COMMITS_COUNT);
     state->fence_us = get_u64(at + STATE_AT_FENCE);
     state->hold_id = get_u64(at + STATE_AT_HOLD);
+    state->versions_digest = hash_get(at + STATE_AT_VERSIONS_DIGEST);
+    state->clock_us = get_u64(at + STATE_AT_CLOCK);
+    state->sweep_due_us = get_u64(at + STATE_AT_SWEEP_DUE);
     return state->lease_time_us < LEASE_TIME_LIMIT ? TL_OK : TL_ERR_CORRUPT;
 }
 

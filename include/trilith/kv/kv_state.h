@@ -15,6 +15,7 @@
 
 #include "trilith/kv/lock_set.h"
 #include "trilith/wire/attempt.h"
+#include "trilith/wire/versions.h"
 #include "trilith/store/history.h"
 #include "trilith/store/kv_table.h"
 
@@ -32,6 +33,8 @@
 #define KV_INTENTS_MAX 1024u
 #define KV_INTENTS_BYTES_MAX (2u * 1024u * 1024u)
 #define KV_COMMITS_MAX 8192u
+/* A leader's clock that is further behind the group's clock than this has been set back. */
+#define KV_CLOCK_TOLERANCE_US (60ull * 1000000)
 
 /* Returns how many of a group's records may belong to plain keys. The last eighth is reserved for
  * sessions, so that a flood of plain keys does not keep other clients from beginning a session. */
@@ -78,6 +81,13 @@ struct kv_attempts {
     size_t parts_bytes;
 };
 
+/* The group's rules of versions in memory. It is read-only outside src/kv. */
+struct kv_versions {
+    bool is_loaded;             /* false until the item of the table has been read */
+    struct buf *row;            /* a copy of that item, or NULL if there are no rules; owned */
+    struct version_rules rules; /* borrows from `row` */
+};
+
 /* A COMMAND_DELETE_RANGE that was executed, which is one step of a client's deletion. */
 struct kv_range_step {
     bool is_executed;
@@ -104,6 +114,7 @@ struct kv_state {
     uint64_t tick_deadline_us;
     bool has_unblocked; /* true if the last entry has changed what a waiting command waits for */
     struct kv_attempts attempts;
+    struct kv_versions versions;
     /* A lower bound on the queue positions of all idempotency records. It affects no result. */
     uint64_t oldest_record_position;
     /* The watch history, which gets an event for each changed row. Set and owned by the caller;
@@ -116,8 +127,8 @@ struct kv_state {
 void kv_state_init(struct kv_state *state, const struct group_state *from);
 void kv_state_deinit(struct kv_state *state);
 
-/* Indexes the intents and commit records of the table, between kv_table_begin() and kv_table_end(),
- * unless that is done. kv_state_apply() calls this function too. */
+/* Reads the rules, intents and commit records of the table, between kv_table_begin() and
+ * kv_table_end(), unless that is done. kv_state_apply() calls this function too. */
 TL_MUST_CHECK enum tl_err kv_state_load(struct kv_state *state, struct kv_table *table);
 
 /* Returns whether the command would certainly get KV_LOCKED now. Intents count only once they are
@@ -127,6 +138,11 @@ bool kv_is_blocked(const struct group_state *group, const struct kv_attempts *at
 /* Returns whether an intent that was stored at or before `index` may still write the key, so that a
  * linearizable read must wait. With an empty key, returns whether any such intent exists. */
 bool kv_state_may_change(const struct kv_state *state, struct bytes key, raft_index index);
+
+/* Returns the clock_us from which on a COMMAND_SWEEP has work, or UINT64_MAX. */
+uint64_t kv_sweep_due_us(const struct group_state *group, const struct version_rules *rules);
+/* Returns the env key at which that work begins. */
+struct bytes kv_sweep_start(const struct version_rules *rules);
 
 /* Applies and publishes the entry state->group.index + 1, between kv_table_begin() and
  * kv_table_end(). ENTRY_GENESIS sets the revision to 1; ENTRY_NOOP and ENTRY_CONF change only

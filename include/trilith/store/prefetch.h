@@ -50,6 +50,14 @@ TL_MUST_CHECK bool prefetch_select(struct prefetch *prefetch, struct views *view
 uint32_t prefetch_begin_unit(struct prefetch *prefetch);
 uint32_t prefetch_units_count(const struct prefetch *prefetch);
 
+/* Which lasting versions a unit reads together with each row or index. */
+enum prefetch_versions {
+    PREFETCH_NO_VERSIONS,
+    PREFETCH_OUTER_VERSIONS, /* the index, and the headers of its oldest and its newest value */
+    PREFETCH_ALL_VERSIONS,
+};
+void prefetch_set_versions(struct prefetch *prefetch, enum prefetch_versions versions);
+
 void prefetch_add_key(struct prefetch *prefetch, struct bytes env_key);
 void prefetch_add_row(struct prefetch *prefetch, struct bytes key); /* adds a user's key */
 /* Adds the row of a transaction's condition. Only its header is read, unless compares_value is

@@ -25,6 +25,7 @@ struct scan_range {
  * name, no bytes and a header of zeros. An `after` that names a folder skips all its keys. */
     struct bytes delimiter;
     bool is_reverse;
+    enum versions_item item; /* VERSIONS_INDEX to list the keys' indexes in place of their rows */
 };
 
 struct scan_page {

@@ -23,6 +23,7 @@ struct table_sums {
     uint64_t bytes; /* total size of keys and values */
     struct hash128 rows_digest;
     struct hash128 records_digest;
+    struct hash128 versions_digest;
     uint64_t sessions_count;
     uint64_t queue_first; /* position of the first queue item */
     uint64_t queue_last;

@@ -59,6 +59,7 @@ struct command {
         uint64_t compact_revision; /* COMPACT */
         uint64_t tag_tablet;       /* GRANT: the tablet of the lease's tag, or 0 without a tag */
         uint64_t checkpoint_id;    /* HOLD, RELEASE */
+        uint64_t items_max;        /* SWEEP: at most SWEEP_ITEMS_MAX */
         uint64_t raw_operand;      /* any of these, for code that only encodes or compares it */
     };
     uint64_t origin;          /* raft_id of the node that received the request */
@@ -222,7 +223,8 @@ struct kv_result {
         uint64_t original_time_us; /* a retried PUT or DELETE: the entry time of the original */
         uint64_t lease_id;         /* GRANT */
         uint64_t ttl_s;            /* RENEW of one lease */
-        uint64_t deleted_count;    /* REVOKE, TICK, DELETE_RANGE: keys; FORGET: commit records */
+        uint64_t deleted_count;    /* the keys, commit records (FORGET) or values (PURGE) */
+        uint64_t rule_conflict;    /* a refused RULE: enum rule_conflict */
         uint64_t intents_count;    /* HOLD, RELEASE */
         /* A failed transaction: the position in its branch of the operation that has failed, or
          * TXN_FAILED_IN_CONDITIONS. */
@@ -235,7 +237,7 @@ struct kv_result {
     uint64_t group_revision; /* the group's revision after the entry */
     raft_index index;
     /* Borrowed. For a transaction, the results of its operations (txn.h); empty for a retry if they
-     * were too large for the idempotency record. For DELETE_RANGE, the first remaining key of the
+     * were too large for the idempotency record. For DELETE_RANGE and PURGE, the first remaining key of the
      * range, if any. For a RENEW of a list, an i64 for each lease: its TTL, 0 if it does not exist,
      * or RENEW_NOT_OWNER. */
     struct bytes results;

@@ -22,6 +22,7 @@ enum command_class {
     CMD_CLASS_GROUP,      /* the whole group; such a command is safe to repeat */
     CMD_CLASS_ATTEMPT,    /* a transaction across tablets (attempt.h) */
     CMD_CLASS_CHECKPOINT, /* the checkpoint with checkpoint_id, which is not 0 */
+    CMD_CLASS_VERSIONS,   /* the lasting versions of some keys (versions.h); it ignores locks */
 };
 
 enum command_flag {
@@ -131,7 +132,16 @@ enum command_flag {
     /* These two commands begin and end a hold. Like a PREPARE, a HOLD must not be repeated. */    \
     X(COMMAND_HOLD, 23, "hold", CMD_CLASS_CHECKPOINT, 7,                                           \
       CMD_UNBLOCKS | CMD_URGENT | CMD_PASSES_FULL)                                                 \
-    X(COMMAND_RELEASE, 24, "release", CMD_CLASS_CHECKPOINT, 7, CMD_UNBLOCKS | CMD_CLEANUP)
+    X(COMMAND_RELEASE, 24, "release", CMD_CLASS_CHECKPOINT, 7, CMD_UNBLOCKS | CMD_CLEANUP)         \
+                                                                                                   \
+    /* Sets the rule for the versions of the prefix `key`; see rule_of_command(). */               \
+    X(COMMAND_RULE, 25, "rule", CMD_CLASS_VERSIONS, 9, CMD_PASSES_FULL)                            \
+                                                                                                   \
+    /* Continues a sweep that is due by up to items_max items. With 0, only the clock advances. */ \
+    X(COMMAND_SWEEP, 26, "sweep", CMD_CLASS_GROUP, 9, CMD_READS_RANGE | CMD_PASSES_FULL)           \
+                                                                                                   \
+    /* Deletes the earlier values of a limited number of keys from the start of [key, value). */   \
+    X(COMMAND_PURGE, 27, "purge", CMD_CLASS_VERSIONS, 9, CMD_READS_RANGE | CMD_PASSES_FULL)
 /* clang-format on */
 
 enum command_type {

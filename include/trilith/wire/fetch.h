@@ -11,7 +11,7 @@
 
 #include "trilith/wire/event.h"
 #include "trilith/wire/frame.h"
-#include "trilith/wire/row.h"
+#include "trilith/wire/versions.h"
 
 enum fetch_kind {
     FETCH_ROW = 1,    /* the row of a key */
@@ -22,8 +22,12 @@ enum fetch_kind {
      * group's revision. This kind is not linearizable. */
     FETCH_EVENTS = 5,
     FETCH_LEASE = 6, /* a page of `lease` with the keys after `after` */
+    /* The row with the rules of versions, if there are any. The result's time_us is the group's
+     * clock_us. */
+    FETCH_RULES = 7,
 };
 
+#define FETCH_RULES_KEY "rules" /* the key of the row in the result of a FETCH_RULES */
 #define DELIMITER_BYTES_MAX 16u
 
 /* Returns the folder of a key: its beginning up to and including the first delimiter after the
@@ -66,6 +70,10 @@ struct fetch {
      * true if only the revision is needed, so that the read ignores intents. */
     bool is_probe;
     uint64_t lease; /* the id for FETCH_LEASE; not 0 */
+    /* What is read in place of a key's row: VERSIONS_INDEX for a row or a page, or VERSIONS_VALUE
+     * with `revision` for a row. Not together with is_at. */
+    enum versions_item item;
+    uint64_t revision;
 };
 
 struct fetch fetch_of_events(raft_group group, const struct event_filter *filter,
@@ -138,7 +146,7 @@ void fetch_row_write_ttl(struct buf *rows, const struct row_header *header);
 /* The size of the fixed part of a FRAME_FETCH payload, and the limit of the whole payload. */
 #define FETCH_HEAD_BYTES 24u
 #define FETCH_BYTES_MAX \
-    (FETCH_HEAD_BYTES + 4u * (4u + KEY_BYTES_MAX) + 4u + DELIMITER_BYTES_MAX + 8u)
+    (FETCH_HEAD_BYTES + 4u * (4u + KEY_BYTES_MAX) + 4u + DELIMITER_BYTES_MAX + 9u)
 
 /* Returns a sealed frame. Fields that the kind does not use are not encoded. */
 struct buf *fetch_encode(const struct fetch *fetch);

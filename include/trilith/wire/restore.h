@@ -14,12 +14,13 @@
 #define LOAD_BYTES_MAX (256u * 1024u)
 
 struct load_traits {
-    bool is_timed;    /* true if an item is a lease or a row that expires */
-    bool has_records; /* true if an item is an idempotency record */
+    bool is_timed;     /* true if an item is a lease or a row that expires */
+    bool has_records;  /* true if an item is an idempotency record */
+    bool has_versions; /* true if an item belongs to lasting versions */
 };
 
 /* Checks the value of a load command: a sequence of at least one snapshot item, each of which is a
- * row, a lease or an idempotency record with correct checksums. Returns NULL, or a static sentence
+ * row, a lease, an idempotency record or an item of versions with correct checksums. Returns NULL, or a static sentence
  * that says what is wrong. */
 const char *load_check_items(struct bytes items, struct load_traits *out_traits);
 
@@ -31,7 +32,7 @@ const char *load_check_items(struct bytes items, struct load_traits *out_traits)
 #define SEAL_BYTES_MAX 40u
 struct seal {
     uint64_t rows_count;
-    struct hash128 rows_digest;
+    struct hash128 rows_digest; /* the sum of the group's rows_digest and versions_digest */
     uint64_t revision; /* at least the backup's highest revision; below SEAL_REVISION_LIMIT */
     /* a log time at which no group of the old cluster was above `revision`, or 0 if unknown */
     uint64_t time_us;

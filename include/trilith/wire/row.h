@@ -97,17 +97,24 @@ enum env_key_kind {
     ENV_KEY_SEGMENT = 'l',
     ENV_KEY_META = 'm', /* nothing -> struct group_state */
     /* The values of these two kinds begin with env_key_checksum() (attempt.h). */
-    ENV_KEY_INTENT = 'n', /* id of an attempt -> intent */
-    ENV_KEY_COMMIT = 'o', /* id of an attempt -> commit record */
-    ENV_KEY_QUEUE = 'q',  /* u64 big-endian sequence -> struct queue_item */
-    ENV_KEY_ROW = 'r',    /* the user's key -> row */
-    ENV_KEY_RECORD = 's', /* 16-byte hash of an idempotency key -> struct record */
+    ENV_KEY_INTENT = 'n',   /* id of an attempt -> intent */
+    ENV_KEY_COMMIT = 'o',   /* id of an attempt -> commit record */
+    ENV_KEY_VERSIONS = 'p', /* rules, an index or a kept value -> row (versions.h) */
+    ENV_KEY_QUEUE = 'q',    /* u64 big-endian sequence -> struct queue_item */
+    ENV_KEY_ROW = 'r',      /* the user's key -> row */
+    ENV_KEY_RECORD = 's',   /* 16-byte hash of an idempotency key -> struct record */
     /* The values of the following kinds begin with env_key_checksum(). */
     ENV_KEY_DEADLINE = 't',  /* time, and the key of a row or lease -> checksum only (lease.h) */
     ENV_KEY_LEASE = 'u',     /* id -> lease; id and an attached user key -> checksum only */
     ENV_KEY_HISTORY = 'v',   /* revision and part -> events (event.h) */
     ENV_KEY_DELETIONS = 'w', /* revision and part -> events of deletions, without rows */
 };
+
+/* Returns whether the value of a key that is not empty is encoded as a row. */
+static inline bool env_key_has_row(struct bytes env_key)
+{
+    return env_key.data[0] == ENV_KEY_ROW || env_key.data[0] == ENV_KEY_VERSIONS;
+}
 
 /* Builds an env key from the kind byte and `rest` in out_buffer, and returns it. `rest` has at most
  * KEY_BYTES_MAX bytes. */
@@ -202,6 +209,10 @@ struct group_state {
     uint64_t commits_count; /* number of commit records */
     uint64_t fence_us;      /* the start time below which no attempt can commit in this tablet */
     uint64_t hold_id;       /* the checkpoint that holds the tablet, or 0 */
+    /* These three fields are 0 below FORMATS_AUTHORS. */
+    struct hash128 versions_digest;
+    uint64_t clock_us;     /* the time of a new version, from the stamps of the leaders */
+    uint64_t sweep_due_us; /* the clock_us from which on a sweep has work, or 0 */
 };
 static inline uint64_t group_state_records_count(const struct group_state *state)
 {

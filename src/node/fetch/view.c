@@ -53,21 +53,29 @@ static struct buf *reset_rows(struct node *node)
     return *rows;
 }
 
+/* Returns the env key of a fetch that reads one item. */
+static struct bytes env_key_of(const struct fetch *asked, uint8_t space[ENV_KEY_BYTES_MAX])
+{
+    if (asked->kind == FETCH_RECORD) return env_key_make(ENV_KEY_RECORD, asked->key, space);
+    enum versions_item item = asked->kind == FETCH_RULES ? VERSIONS_RULES : asked->item;
+    return versions_key_make((struct versions_key){item, asked->revision, asked->key}, space);
+}
+
 static enum tl_err read_row(struct view_reader *reader, struct node_fetch *fetch,
                             struct slice *slice, struct tl_fault *out_fault)
 {
-    TL_ASSERT(fetch->query.kind == FETCH_ROW);
+    bool is_rules = fetch->query.kind == FETCH_RULES;
+    TL_ASSERT(is_rules || fetch->query.kind == FETCH_ROW);
     uint8_t buffer[ENV_KEY_BYTES_MAX];
     struct bytes row;
-    struct bytes env_key = env_key_make(ENV_KEY_ROW, fetch->query.key, buffer);
-    enum tl_err err = view_get(reader, env_key, &row, out_fault);
+    enum tl_err err = view_get(reader, env_key_of(&fetch->query, buffer), &row, out_fault);
     struct row_header header;
     /* Cannot fail, because view_get() has validated the row. */
     if (err == TL_OK) err = row_decode(row, true, &header);
     if (err == TL_OK) err = scan_find_ttl(reader, slice->lease_time_us, &header, out_fault);
     fetch->rows_count = err == TL_OK;
-    if (err != TL_OK) return err;
-    fetch_row_write(slice->rows, fetch->query.key, row);
+    if (err != TL_OK) return is_rules && err == TL_ERR_NOT_FOUND ? TL_OK : err;
+    fetch_row_write(slice->rows, is_rules ? bytes_of(FETCH_RULES_KEY) : fetch->query.key, row);
     fetch_row_write_ttl(slice->rows, &header);
     return TL_OK;
 }
@@ -77,8 +85,7 @@ static enum tl_err read_record(struct view_reader *reader, const struct node_fet
 {
     uint8_t key_buffer[ENV_KEY_BYTES_MAX];
     struct bytes source;
-    struct bytes env_key = env_key_make(ENV_KEY_RECORD, fetch->query.key, key_buffer);
-    enum tl_err err = view_get(reader, env_key, &source, out_fault);
+    enum tl_err err = view_get(reader, env_key_of(&fetch->query, key_buffer), &source, out_fault);
     if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
     struct record record;
     if (record_decode(source, &record) != TL_OK) {
@@ -103,6 +110,7 @@ struct scan_range node_fetch_range(const struct node_fetch *fetch)
         .after = seen != NULL ? buf_bytes(seen) : asked->after,
         .delimiter = asked->delimiter,
         .is_reverse = asked->is_reverse,
+        .item = asked->item,
     };
 }
 
@@ -137,8 +145,7 @@ void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetc
                            LEASE_PAGE_KEYS_MAX + 2, false);
     } else if (fetch->query.kind == FETCH_ROW || !node_fetch_is_scan(fetch)) {
         uint8_t buffer[ENV_KEY_BYTES_MAX];
-        enum env_key_kind kind = fetch->query.kind == FETCH_ROW ? ENV_KEY_ROW : ENV_KEY_RECORD;
-        prefetch_add_key(prefetch, env_key_make(kind, fetch->query.key, buffer));
+        prefetch_add_key(prefetch, env_key_of(&fetch->query, buffer));
     } else if (!node_fetch_counts_all(fetch)) {
         struct scan_page page;
         page_init(&page, fetch);
@@ -187,7 +194,7 @@ static enum tl_err read_view(struct node_group *group, struct node_fetch *fetch,
         if (fetch->query.is_at) {
             err = past_read_step(group, fetch, reader, slice->limit_ns, slice->rows, out_is_done,
                                  &slice->page.is_last, out_fault);
-        } else if (fetch->query.kind == FETCH_ROW) {
+        } else if (fetch->query.kind == FETCH_ROW || fetch->query.kind == FETCH_RULES) {
             err = read_row(reader, fetch, slice, out_fault);
         } else if (fetch->query.kind == FETCH_RECORD) {
             err = read_record(reader, fetch, &slice->record, out_fault);
@@ -235,7 +242,7 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
     *out_result = (struct fetch_result){
         .applied = state->index,
         .revision = fetch->query.is_at ? fetch->query.position : state->revision,
-        .time_us = state->time_us,
+        .time_us = fetch->query.kind == FETCH_RULES ? state->clock_us : state->time_us,
         .rows_count = fetch->rows_count,
         .is_last = fetch->query.kind == FETCH_PAGE && slice.page.is_last,
         .rows = buf_bytes(slice.rows),

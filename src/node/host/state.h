@@ -284,6 +284,7 @@ struct node_group {
     struct group_writes writes;
     struct group_reads reads;
     struct group_expiry expiry;
+    struct group_sweep sweep;
     struct group_hold hold;
     struct group_backfill backfill;
 };

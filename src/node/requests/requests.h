@@ -50,6 +50,12 @@ uint64_t node_group_read_lease_clock(struct node_group *group);
 void node_group_expire(struct node_group *group);
 uint64_t node_group_expiry_deadline(const struct node_group *group);
 
+/* ---- sweep.c ---- */
+
+/* Proposes the next entry of a sweep of versions, if this node leads the group and one is due. */
+void node_group_sweep(struct node_group *group);
+uint64_t node_group_sweep_deadline(const struct node_group *group);
+
 /* ---- forward.c ---- */
 TL_MUST_CHECK enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay,
                                           struct bytes payload);

@@ -194,6 +194,13 @@ struct group_expiry {
     bool is_blocked;
 };
 
+/* The leader's proposals for the sweep of versions (sweep.c). */
+struct group_sweep {
+    raft_term term; /* the term and index of the last proposed entry */
+    raft_index index;
+    uint64_t retry_ns; /* the time before which no entry is proposed */
+};
+
 /* The search for damage in the replica's log, and its removal (log_query.c, log_damage.c). */
 struct group_log_check {
     raft_index damaged_index; /* the last damaged entry that is waiting for its deletion, or 0 */

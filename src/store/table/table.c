@@ -105,7 +105,7 @@ static enum tl_err check_neighbour(const struct table *table, const MDB_val *key
                                    const MDB_val *value, struct tl_fault *fault)
 {
     enum tl_err err = table_check_key(table, key, value, fault);
-    if (err != TL_OK || bytes_of_val(key).data[0] != ENV_KEY_ROW) return err;
+    if (err != TL_OK || !env_key_has_row(bytes_of_val(key))) return err;
     if (stored_key_is_stub(bytes_of_val(key))) return TL_OK;
     struct row_header header;
     if (row_decode(bytes_of_val(value), true, &header) == TL_OK) return TL_OK;
@@ -1009,7 +1009,7 @@ void table_reader_end(struct table_reader *reader)
 enum tl_err table_check_row(const struct table_reader *reader, struct bytes env_key,
                             struct bytes value, bool is_whole, struct tl_fault *out_fault)
 {
-    if (env_key.data[0] != ENV_KEY_ROW) {
+    if (!env_key_has_row(env_key)) {
         return TL_OK;
     }
     struct row_header header;

@@ -1,6 +1,6 @@
 /* table_salvage.c - copies the intact items of a damaged table.
  *
- * Only rows, records, leases, intents and commit records are copied. The queue and the index items
+ * Only rows, versions, records, leases, intents and commit records are copied. The queue and the index items
  * are derived from them, and the state gets the sums of the copy, so the copy passes every check of
  * a table.
  *
@@ -270,6 +270,9 @@ static void salvage_item(struct copy *copy, struct bytes stored_key, const struc
     pass_key(copy, stored_key);
     if (kind == ENV_KEY_ROW) {
         copy_row(copy, item->key, item->value);
+    } else if (kind == ENV_KEY_VERSIONS) {
+        if (put(copy, item->key, item->value))
+            digest_add(&copy->sums.versions_digest, row_element(item->key, item->value));
     } else if (kind == ENV_KEY_RECORD) {
         copy_record(copy, item->key, item->value);
     } else if (kind == ENV_KEY_INTENT || kind == ENV_KEY_COMMIT) {
@@ -348,6 +351,9 @@ static void find_losses(struct copy *copy)
         add_losses(copy, &copy->damages[ROWS], sums->rows_count, state->rows_count);
     }
     if (!hash_equal(sums->records_digest, state->records_digest)) find_record_losses(copy);
+    /* The state does not count these items, so nothing could show that the damage explains all. */
+    if (!hash_equal(sums->versions_digest, state->versions_digest))
+        key_ranges_add(&out->lost, ENV_KEY_VERSIONS, no_bound, no_bound);
     out->lost_records_count = records_count - TL_MIN(copy->records_count, records_count);
     out->has_lost_expiry |= sums->deadlines_count != state->deadlines_count ||
                             !hash_equal(copy->index_digest, (struct hash128){0, 0}) ||
@@ -355,7 +361,8 @@ static void find_losses(struct copy *copy)
 }
 
 /* Replaces a lost state row. Nothing shows how many items are missing, so every gap counts. The
- * oldest format version has all kinds of items, and can still be restored after a rollback. */
+ * oldest format version has all kinds of items but versions, and can still be restored after a
+ * rollback. */
 static void guess_state(struct copy *copy)
 {
     struct table_salvage *out = copy->out;
@@ -363,6 +370,10 @@ static void guess_state(struct copy *copy)
                                       .time_us = copy->sums.time_us,
                                       .revision = copy->sums.revision,
                                       .formats = FORMATS_OLDEST};
+    if (!hash_equal(copy->sums.versions_digest, (struct hash128){0, 0})) {
+        out->state.formats = FORMATS_AUTHORS;
+        key_ranges_add(&out->lost, ENV_KEY_VERSIONS, no_bound, no_bound);
+    }
     /* Most tables have no intents or commit records, and a lost one is like a lost log entry. */
     for (size_t i = 0; i < INTENTS; i++) {
         const struct damage *damage = &copy->damages[i];
@@ -384,6 +395,7 @@ static void adopt_sums(const struct copy *copy, struct group_state *state)
     state->rows_count = sums->rows_count;
     state->rows_digest = sums->rows_digest;
     state->records_digest = sums->records_digest;
+    state->versions_digest = sums->versions_digest;
     state->sessions_count = sums->sessions_count;
     state->deadlines_count = sums->deadlines_count;
     state->leases_count = sums->leases_count;

@@ -10,6 +10,7 @@
 #include "trilith/base/log.h"
 #include "trilith/wire/attempt.h"
 #include "trilith/wire/event.h"
+#include "trilith/wire/versions.h"
 
 #define RECORD_KEY_BYTES (1u + HASH_BYTES)
 #define QUEUE_KEY_BYTES (1u + 8u)
@@ -134,6 +135,16 @@ static enum tl_err add_attempt_item(struct table_sums *sums, struct bytes env_ke
     return TL_OK;
 }
 
+static enum tl_err add_versions_item(struct table_sums *sums, struct bytes env_key,
+                                     struct bytes value, const char **out_reason)
+{
+    if (!versions_item_is_valid(env_key, value)) {
+        return fail(TL_ERR_CORRUPT, "an item of versions fails its check", out_reason);
+    }
+    digest_add(&sums->versions_digest, row_element(env_key, value));
+    return TL_OK;
+}
+
 /* Checks a history item. The history differs between replicas, so no digest covers it. */
 static enum tl_err check_history_item(struct bytes env_key, struct bytes value,
                                       const char **out_reason)
@@ -168,6 +179,9 @@ enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key, struct
     case ENV_KEY_INTENT:
     case ENV_KEY_COMMIT:
         err = add_attempt_item(sums, env_key, value, out_reason);
+        break;
+    case ENV_KEY_VERSIONS:
+        err = add_versions_item(sums, env_key, value, out_reason);
         break;
     case ENV_KEY_QUEUE:
         err = add_queue_item(sums, env_key, value, out_reason);
@@ -206,6 +220,8 @@ const char *table_sums_reason(const struct table_sums *sums, const struct group_
     if (sums->rows_count != state->rows_count)
         return "the number of rows differs from the table's state";
     if (!hash_equal(sums->rows_digest, state->rows_digest)) return "the digest of the rows differs";
+    if (!hash_equal(sums->versions_digest, state->versions_digest))
+        return "the digest of the versions differs";
 
     if (sums->records_count != records_count || sums->sessions_count != state->sessions_count)
         return "the number of records differs from the table's state";

@@ -3,7 +3,7 @@
  * A round first requests the pages of all its tasks in parallel (lmdb_tree.h), and then executes
  * each task as an ordinary read of the view. That maps the pages, and finds the items that the
  * task's items refer to, which are the tasks of the next round. The longest chain of references is
- * deadline -> keys of a lease -> row -> lease.
+ * deadline -> keys of a lease -> row -> index of versions -> value.
  */
 
 #include "trilith/store/prefetch.h"
@@ -11,6 +11,7 @@
 #include "../table/table_internal.h"
 #include "trilith/base/alloc.h"
 #include "trilith/wire/lease.h"
+#include "trilith/wire/versions.h"
 #include "view_internal.h"
 
 #define READERS_MAX 32u /* more than the number of groups */
@@ -28,6 +29,7 @@ struct unit {
     size_t bytes;               /* the size of these items */
     uint32_t range_items_count; /* the result of prefetch_items_count() */
     bool is_deferred;
+    enum prefetch_versions versions;
 };
 
 /* A key or a range. A key is a range with an empty end. */
@@ -107,6 +109,12 @@ uint32_t prefetch_begin_unit(struct prefetch *prefetch)
 uint32_t prefetch_units_count(const struct prefetch *prefetch)
 {
     return prefetch->units_count;
+}
+
+void prefetch_set_versions(struct prefetch *prefetch, enum prefetch_versions versions)
+{
+    TL_ASSERT(prefetch->units_count > 0);
+    prefetch->units[prefetch->unit].versions = versions;
 }
 
 void prefetch_add_range(struct prefetch *prefetch, const struct prefetch_range *range)
@@ -240,6 +248,41 @@ static void add_referenced(struct prefetch *prefetch, struct bytes env_key, stru
     }
 }
 
+static void add_versions_item(struct prefetch *prefetch, struct versions_key key)
+{
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    prefetch_add_range(prefetch,
+                       &(struct prefetch_range){.start = versions_key_make(key, space),
+                                                .has_no_values = key.item != VERSIONS_INDEX});
+}
+
+/* Adds tasks for the items that a write of a row, or a visit of an index or value, reads too. */
+static void add_versions(struct prefetch *prefetch, struct bytes env_key, bool is_in_walk)
+{
+    enum prefetch_versions wanted = prefetch->units[prefetch->unit].versions;
+    struct versions_key key = {.item = VERSIONS_NONE, .key = bytes_skip(env_key, 1)};
+    bool is_row = env_key.data[0] == ENV_KEY_ROW && key.key.count <= KEY_BYTES_MAX;
+    if (wanted == PREFETCH_NO_VERSIONS || (!is_row && !versions_key_parse(env_key, &key))) return;
+    if (is_row || (is_in_walk && key.item == VERSIONS_VALUE))
+        add_versions_item(prefetch, (struct versions_key){.item = VERSIONS_INDEX, .key = key.key});
+
+    struct bytes row;
+    struct row_header header;
+    struct version_index index;
+    if (key.item != VERSIONS_INDEX || view_get(prefetch->reader, env_key, &row, NULL) != TL_OK ||
+        row_decode(row, true, &header) != TL_OK ||
+        !version_index_decode(row_value(row, &header), &index)) {
+        return;
+    }
+    bool wants_all = is_in_walk && wanted == PREFETCH_ALL_VERSIONS;
+    if (wants_all) add_versions_item(prefetch, (struct versions_key){.key = key.key});
+    for (uint32_t i = 0; i < index.count; i++) {
+        if (!wants_all && i > 0 && i + 1 < index.count) continue;
+        add_versions_item(
+            prefetch, (struct versions_key){VERSIONS_VALUE, index.versions[i].revision, key.key});
+    }
+}
+
 /* Counts an item of which read_bytes have been read, and adds a task for the lease of a row.
  * `header` is zeroed unless the item is a row. */
 static void account_item(struct prefetch *prefetch, const struct row_header *header,
@@ -272,7 +315,7 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
 
     /* Only the size of a row has been checked. The other items are small. */
     struct row_header header = {0};
-    bool is_row = env_key.data[0] == ENV_KEY_ROW && row_decode(value, true, &header) == TL_OK;
+    bool is_row = env_key_has_row(env_key) && row_decode(value, true, &header) == TL_OK;
     bool is_whole = is_row && value.count <= value_bytes_max_of(range);
     if (is_whole) touch(value);
     walk->items_count++;
@@ -280,6 +323,7 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
     account_item(prefetch, &header,
                  is_whole ? value.count : TL_MIN(value.count, SMALLEST_PAGE_BYTES));
     if (range->follows_references) add_referenced(prefetch, env_key, value);
+    add_versions(prefetch, env_key, true);
     return true;
 }
 
@@ -301,7 +345,8 @@ static bool read_key(struct prefetch *prefetch, const struct task *task, bool de
     struct bytes env_key = task->range.start;
     struct row_header header = {0};
     struct bytes value;
-    if (env_key.data[0] != ENV_KEY_ROW) {
+    add_versions(prefetch, env_key, false);
+    if (!env_key_has_row(env_key)) {
         if (view_get(prefetch->reader, env_key, &value, NULL) != TL_OK) return true;
     } else if (view_get_header(prefetch->reader, env_key, &header, NULL) != TL_OK) {
         return true;

@@ -45,7 +45,8 @@ static bool is_ahead(const struct revision_scan *scan, struct bytes key)
 static struct bytes rest_start(const struct revision_scan *scan, uint8_t space[ENV_KEY_BYTES_MAX])
 {
     struct bytes bound = scan->is_reverse ? scan->end : scan->start;
-    if (scan->is_last_folder && !scan->is_reverse) return rows_prefix_end(scan->last, space);
+    if (scan->is_last_folder && !scan->is_reverse)
+        return env_prefix_end(env_key_make(ENV_KEY_ROW, scan->last, space), space);
     if (scan->last.count > 0) bound = scan->last;
     if (bound.count > 0) return env_key_make(ENV_KEY_ROW, bound, space);
     space[0] = ENV_KEY_ROW + 1;

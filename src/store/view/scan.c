@@ -35,6 +35,18 @@ static struct bytes larger(struct bytes a, struct bytes b)
     return bytes_compare(a, b) < 0 ? b : a;
 }
 
+static struct bytes env_key_of(const struct scan_range *range, struct bytes key,
+                               uint8_t space[ENV_KEY_BYTES_MAX])
+{
+    return versions_key_make((struct versions_key){.item = range->item, .key = key}, space);
+}
+
+/* Returns the user's key in an env key of the range, or in a bound. */
+static struct bytes key_of(const struct scan_range *range, struct bytes env_key)
+{
+    return bytes_skip(env_key, range->item == VERSIONS_NONE ? 1 : VERSIONS_HEAD_BYTES);
+}
+
 static void set_bounds(struct walk_state *state, const struct scan_range *range,
                        struct scan_bounds_space *space)
 {
@@ -43,10 +55,10 @@ static void set_bounds(struct walk_state *state, const struct scan_range *range,
     bool skips_folder = !range->is_reverse &&
                         key_is_folder(range->after, range->prefix.count, range->delimiter) &&
                         bytes_have_prefix(first, range->after);
-    state->low = skips_folder ? rows_prefix_end(range->after, space->low)
-                              : env_key_make(ENV_KEY_ROW, first, space->low);
+    state->low = env_key_of(range, skips_folder ? range->after : first, space->low);
+    if (skips_folder) state->low = env_prefix_end(state->low, space->low);
 
-    state->high = rows_prefix_end(range->prefix, space->high);
+    state->high = env_prefix_end(env_key_of(range, range->prefix, space->high), space->high);
     struct bytes last = range->end;
     if (range->is_reverse && range->after.count > 0 &&
         (last.count == 0 || bytes_compare(range->after, last) < 0)) {
@@ -54,7 +66,7 @@ static void set_bounds(struct walk_state *state, const struct scan_range *range,
     }
     if (last.count == 0) return;
     uint8_t buffer[ENV_KEY_BYTES_MAX];
-    struct bytes end = env_key_make(ENV_KEY_ROW, last, buffer);
+    struct bytes end = env_key_of(range, last, buffer);
     if (bytes_compare(end, state->high) < 0) {
         memcpy(space->high, buffer, end.count);
         state->high.count = end.count;
@@ -65,8 +77,8 @@ bool scan_range_find_bounds(const struct scan_range *range, struct scan_bounds *
 {
     struct walk_state state;
     set_bounds(&state, range, &out_bounds->space);
-    out_bounds->start = bytes_skip(state.low, 1);
-    out_bounds->end = bytes_skip(state.high, 1);
+    out_bounds->start = key_of(range, state.low);
+    out_bounds->end = key_of(range, state.high);
     return bytes_compare(state.low, state.high) < 0;
 }
 
@@ -78,8 +90,11 @@ static bool is_inside(const struct walk_state *state, struct bytes env_key)
 
 /* Returns whether env_key can be the key of a row. The bounds admit no other key, but a key in a
  * damaged page may be anything. */
-static bool is_row_key(struct bytes env_key)
+static bool is_row_key(const struct scan_range *range, struct bytes env_key)
 {
+    struct versions_key key;
+    if (range->item != VERSIONS_NONE)
+        return versions_key_parse(env_key, &key) && key.item == range->item;
     return env_key.count >= 2 && env_key.count <= 1 + KEY_BYTES_MAX &&
            env_key.data[0] == ENV_KEY_ROW;
 }
@@ -204,10 +219,10 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     struct walk_state *state = context;
     struct scan_page *page = state->page;
     if (!is_inside(state, env_key)) return false;
-    if (!is_row_key(env_key)) state->err = TL_ERR_CORRUPT;
+    if (!is_row_key(&page->range, env_key)) state->err = TL_ERR_CORRUPT;
     if (state->err != TL_OK) return false;
 
-    struct bytes key = bytes_skip(env_key, 1);
+    struct bytes key = key_of(&page->range, env_key);
     if (bytes_equal(key, page->range.after)) return true;
     TL_ASSERT(page->rows_count <= page->rows_max);
     bool is_row = row.data != NULL;
@@ -269,7 +284,8 @@ void scan_prefetch(const struct scan_page *page, struct prefetch *prefetch)
         .start = is_reverse ? state.high : state.low,
         .end = is_reverse ? state.low : state.high,
         .is_reverse = is_reverse,
-        .skips_start = !is_reverse && bytes_equal(bytes_skip(state.low, 1), page->range.after),
+        .skips_start =
+            !is_reverse && bytes_equal(key_of(&page->range, state.low), page->range.after),
         .items_max = TL_MIN(page->rows_max, PREFETCH_SLICE_ITEMS),
         .bytes_max = page->bytes_max,
         .has_no_values = page->has_no_values || page->on_row == NULL,
@@ -281,6 +297,8 @@ void scan_prefetch(const struct scan_page *page, struct prefetch *prefetch)
 enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct tl_fault *out_fault)
 {
     TL_ASSERT(page->rows_max >= 1);
+    TL_ASSERT(page->range.item == VERSIONS_NONE ||
+              page->on_row != NULL); /* only rows are counted */
     TL_ASSERT(page->range.prefix.count <= KEY_BYTES_MAX);
     TL_ASSERT(page->range.start.count <= KEY_BYTES_MAX);
     TL_ASSERT(page->range.end.count <= KEY_BYTES_MAX);

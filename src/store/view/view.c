@@ -636,7 +636,7 @@ enum tl_err view_get_header(struct view_reader *reader, struct bytes env_key,
                             struct row_header *out_header, struct tl_fault *out_fault)
 {
     TL_ASSERT(reader->view != NULL); /* invariant 6 */
-    TL_ASSERT(env_key.data[0] == ENV_KEY_ROW);
+    TL_ASSERT(env_key_has_row(env_key));
     struct memtable_version version;
     struct bytes row;
     if (view_find(reader->view, 0, env_key, reader->applied, &version)) {

@@ -73,15 +73,14 @@ TL_MUST_CHECK enum tl_err view_walk_at(const struct view *view, struct table_rea
 bool view_find(const struct view *view, uint32_t first, struct bytes env_key, raft_index at,
                struct memtable_version *out_version);
 
-/* Returns the smallest env key above all rows with this prefix. Such a key exists, because the
- * first byte, the kind of key, is below 0xff. */
-static inline struct bytes rows_prefix_end(struct bytes prefix, uint8_t buffer[ENV_KEY_BYTES_MAX])
+/* Turns the env key in `buffer` into the smallest env key above all with that prefix. Such a key
+ * exists, because the first byte, the kind of key, is below 0xff. */
+static inline struct bytes env_prefix_end(struct bytes end, uint8_t buffer[ENV_KEY_BYTES_MAX])
 {
-    struct bytes end = env_key_make(ENV_KEY_ROW, prefix, buffer);
+    TL_ASSERT(end.data == buffer);
     while (buffer[end.count - 1] == 0xff) end.count--;
     TL_ASSERT(end.count >= 1);
     buffer[end.count - 1]++;
-    TL_ASSERT(buffer[0] == ENV_KEY_ROW || end.count == 1);
     return end;
 }
 

@@ -40,7 +40,7 @@ struct batch {
 struct target {
     struct batch *batch; /* the batch that is being filled, or NULL */
     uint64_t rows_count;
-    struct hash128 digest;
+    struct hash128 digest; /* the sum over the rows and the items of versions */
 };
 
 struct restore {
@@ -67,6 +67,9 @@ struct restore {
     /* Group 0 comes first in a backup, but its tokens are sent last, when all input is verified. */
     struct backup_tokens tokens;
     struct restore_intents intents;
+    /* The rules of versions in each data group of the backup, or NULL, and the union of them. */
+    struct buf *rule_values[TABLETS_COUNT];
+    struct version_rules rules;
     struct trilith_client *client; /* the client for all requests but those with rows */
     struct client_pool *pool;
     /* The first permanent failure of a request. The flag is set before the text. */
@@ -568,12 +571,16 @@ static void record_lease(const struct restore *restore, struct strbuf *ids, uint
     strbuf_add(ids, bytes_make(bytes, sizeof bytes));
 }
 
+static struct target *target_of_key(struct restore *restore, struct bytes key)
+{
+    return &restore->targets[restore->targets_count > 1 ? tablet_of_key(key) - 1 : 0];
+}
+
 static void add_row(void *context, struct bytes env_key, struct bytes row, uint64_t lease_time_us)
 {
     struct restore *restore = context;
     struct bytes key = bytes_skip(env_key, 1);
-    struct target *target =
-        &restore->targets[restore->targets_count > 1 ? tablet_of_key(key) - 1 : 0];
+    struct target *target = target_of_key(restore, key);
     struct row_header header;
     enum tl_err err = row_decode(row, true, &header);
     TL_ASSERT(err == TL_OK); /* The reader of the backup has checked the row. */
@@ -589,6 +596,58 @@ static void add_row(void *context, struct bytes env_key, struct bytes row, uint6
     digest_add(&target->digest, row_element(key, row));
     add_item(restore, target, env_key, row);
     buf_release(copy);
+}
+
+static void add_versions_item(struct restore *restore, struct target *target, struct bytes env_key,
+                              struct bytes row)
+{
+    digest_add(&target->digest, row_element(env_key, row));
+    add_item(restore, target, env_key, row);
+}
+
+/* Adds an index or a value unchanged, or merges the rules of a group into those of the others. */
+static void add_versions(struct restore *restore, const struct backup_item *item)
+{
+    struct versions_key key;
+    struct row_header header;
+    bool is_valid =
+        versions_key_parse(item->env_key, &key) && row_decode(item->value, true, &header) == TL_OK;
+    TL_ASSERT(is_valid); /* The reader of the backup has checked the item. */
+    if (key.item != VERSIONS_RULES) {
+        add_versions_item(restore, target_of_key(restore, key.key), item->env_key, item->value);
+        return;
+    }
+
+    struct version_rules rules;
+    struct buf *value = buf_copy(row_value(item->value, &header));
+    restore->rule_values[item->group - 1] = value;
+    is_valid = version_rules_decode(buf_bytes(value), &rules);
+    TL_ASSERT(is_valid);
+    version_rules_merge(&restore->rules, &rules);
+}
+
+/* Gives every target all rules, which a sweep of the new cluster then makes ready. A rule keeps its
+ * horizon only if the versions are those of one complete state. */
+static void add_rules(struct restore *restore)
+{
+    struct version_rules *rules = &restore->rules;
+    if (rules->count == 0) return;
+    bool is_exact = restore->cut.is_whole && restore->intents.completed_count == 0;
+    rules->is_clock_set_back = false;
+    for (struct version_rule *rule = rules->all; rule < rules->all + rules->count; rule++) {
+        bool is_everywhere = rule->groups_count == restore->heads[0].data_groups_count;
+        if (!is_exact || !is_everywhere || !rule->is_ready || rule->is_disputed)
+            rule->horizon_us = 0;
+        rule->horizon_revision = 0;
+        rule->is_ready = false;
+    }
+
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = versions_key_make((struct versions_key){.item = VERSIONS_RULES}, space);
+    struct buf *row = version_rules_encode(rules, 0);
+    for (uint32_t i = 0; i < restore->targets_count; i++)
+        add_versions_item(restore, &restore->targets[i], env_key, buf_bytes(row));
+    buf_release(row);
 }
 
 /* Adds the item to the batch if it is a lease. The new cluster derives the other ENV_KEY_LEASE
@@ -699,6 +758,7 @@ static bool restore_item(void *context, const struct backup_input *input,
         !restore_intents_keep_row(&restore->intents, item->env_key, item->value)) {
         add_row(restore, item->env_key, item->value, lease_time_us);
     }
+    if (kind == ENV_KEY_VERSIONS && item->group > 0) add_versions(restore, item);
     if (kind == ENV_KEY_RECORD) maybe_add_record(restore, item, newest);
     if (kind == ENV_KEY_LEASE) maybe_add_lease(restore, item->env_key, item->value, lease_time_us);
     return !atomic_load(&restore->is_failed);
@@ -720,6 +780,7 @@ static bool send_rows(struct restore *restore)
     if (is_ok && !restore->inputs[0].is_file) is_ok = check_pipe_end(restore);
     if (is_ok) restore_intents_end(&restore->intents, add_row, restore);
     if (is_ok) add_missing_leases(restore);
+    if (is_ok) add_rules(restore);
     for (uint32_t i = 0; i < restore->inputs_count; i++) {
         record_revisions(restore, &restore->inputs[i]);
     }
@@ -947,6 +1008,7 @@ int restore_sources(struct cli *cli, struct sources *sources)
     free(restore.inputs);
     backup_tokens_clear(&restore.tokens);
     restore_intents_clear(&restore.intents);
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) buf_release(restore.rule_values[i]);
     backup_merge_deinit(&restore.merge);
     cut_clear(&restore.cut);
     json_decref(restore.older_keys);

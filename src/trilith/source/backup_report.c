@@ -51,6 +51,7 @@ static void add_bound(struct strbuf *text, struct bytes bound, const char *word,
 /* Returns the name of an item that is not a row. */
 static const char *name_of_kind(uint8_t kind)
 {
+    if (kind == ENV_KEY_VERSIONS) return "lasting version";
     if (kind == ENV_KEY_INTENT) return "intent";
     if (kind == ENV_KEY_COMMIT) return "commit record";
     return kind == ENV_KEY_RECORD ? "idempotency record" : "lease";
