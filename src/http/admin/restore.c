@@ -14,6 +14,7 @@
 
 #include <jansson.h>
 
+#include "trilith/wire/formats.h"
 #include "trilith/wire/tablet.h"
 
 /* A parsed restore request. */
@@ -25,16 +26,12 @@ struct restore_step {
     struct seal seal;
     struct load_traits traits;
     uint32_t written_count; /* the number of data groups that have been written to */
+    bool has_rules;         /* true if a data group has rules of versions */
 };
 
 static struct restore_step *step_of(const struct exchange *exchange)
 {
     return exchange->handler_state;
-}
-
-static uint32_t data_groups_count(struct exchange *exchange)
-{
-    return http_is_sharded(exchange->server) ? TABLETS_COUNT : 1;
 }
 
 static void on_state_read(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
@@ -62,8 +59,8 @@ static struct restore_step *create_step(struct exchange *exchange, bool has_grou
         return NULL;
     }
     uint64_t number = 0;
-    if (has_group &&
-        (!parse_u64(group.value, &number) || number < 1 || number > data_groups_count(exchange))) {
+    if (has_group && (!parse_u64(group.value, &number) || number < 1 ||
+                      number > http_data_groups_count(exchange->server))) {
         respond_failure(exchange, exchange_wrong_param(exchange, "group", "a data group"));
         return NULL;
     }
@@ -111,6 +108,7 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
     (void)at;
     struct restore_step *step = step_of(exchange);
     if (!exchange_expect_ok(exchange, err)) return;
+    step->has_rules |= result->rows.count > 0;
     step->written_count += result->revision != node_unwritten_revision(exchange->server->node);
     if (exchange->waiting == EXCHANGE_IDLE) step->run(exchange);
 }
@@ -119,9 +117,10 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
 static void count_written_groups(struct exchange *exchange, void (*run)(struct exchange *exchange))
 {
     struct fetch fetches[TABLETS_COUNT];
-    uint32_t count = data_groups_count(exchange);
+    uint32_t count = http_data_groups_count(exchange->server);
+    enum fetch_kind kind = http_has_versions(exchange->server) ? FETCH_RULES : FETCH_COUNT;
     for (uint32_t i = 0; i < count; i++) {
-        fetches[i] = (struct fetch){.kind = FETCH_COUNT, .group = i + 1};
+        fetches[i] = (struct fetch){.kind = kind, .group = i + 1};
     }
     step_of(exchange)->run = run;
     exchange_fetch(exchange, fetches, count, on_revision);
@@ -132,7 +131,7 @@ static void count_written_groups(struct exchange *exchange, void (*run)(struct e
 static void respond_begun(struct exchange *exchange)
 {
     json_t *root = json_object();
-    json_put_u64(root, "groups", data_groups_count(exchange));
+    json_put_u64(root, "groups", http_data_groups_count(exchange->server));
     json_put_u64(root, "format_version", node_formats(exchange->server->node));
     json_put_bool(root, "sharded", http_is_sharded(exchange->server));
     respond_document(exchange, 200, root);
@@ -156,6 +155,8 @@ static void begin_if_empty(struct exchange *exchange)
 {
     if (step_of(exchange)->written_count > 0) {
         respond_refusal(exchange, REFUSAL_NOT_EMPTY);
+    } else if (step_of(exchange)->has_rules) {
+        respond_refusal(exchange, REFUSAL_HAS_RULES);
     } else if (step_of(exchange)->is_dry_run) {
         respond_begun(exchange);
     } else {
@@ -222,6 +223,7 @@ static void run_rows(struct exchange *exchange)
     if (!require_running(exchange)) return;
     struct command command = {
         .type = COMMAND_LOAD,
+        .format = step_of(exchange)->traits.has_versions ? FORMATS_AUTHORS : 0,
         .is_timed = step_of(exchange)->traits.is_timed,
         .has_records = step_of(exchange)->traits.has_records,
         .condition_revision = node_unwritten_revision(exchange->server->node),
@@ -251,11 +253,12 @@ static const char *check_rows(struct exchange *exchange, struct restore_step *st
         if (env_key.data[0] == ENV_KEY_RECORD) continue; /* Its key does not determine a group. */
         bool is_checked = step->traits.is_timed && http_is_sharded(exchange->server);
         uint64_t lease = is_checked ? lease_of(env_key, row) : 0;
+        struct versions_key key = {.key = bytes_skip(env_key, 1)};
+        bool has_key = versions_key_parse(env_key, &key) ? key.item != VERSIONS_RULES
+                                                         : env_key.data[0] == ENV_KEY_ROW;
         if (lease != 0 && lease_id_tablet(lease) != step->group) {
             reason = "a lease has no tag, or belongs to another group";
-        } else if (env_key.data[0] == ENV_KEY_ROW &&
-                   node_group_of_key(exchange->server->node, bytes_skip(env_key, 1)) !=
-                       step->group) {
+        } else if (has_key && node_group_of_key(exchange->server->node, key.key) != step->group) {
             reason = "a row belongs to another group";
         }
     }
@@ -353,7 +356,7 @@ static void on_end_written(struct exchange *exchange, enum tl_err err,
 
 static void end_if_sealed(struct exchange *exchange)
 {
-    if (step_of(exchange)->written_count < data_groups_count(exchange)) {
+    if (step_of(exchange)->written_count < http_data_groups_count(exchange->server)) {
         respond_refusal(exchange, REFUSAL_NOT_SEALED);
     } else {
         write_row(exchange, CONDITION_NONE, on_end_written);

@@ -305,6 +305,7 @@ struct fetch fetch_of_range(enum fetch_kind kind, raft_group group, const struct
         .after = range->after,
         .delimiter = range->delimiter,
         .is_reverse = range->is_reverse,
+        .item = range->item,
     };
 }
 

@@ -2,6 +2,8 @@
 
 #include "exchange.h"
 
+#include "trilith/wire/formats.h"
+
 uint64_t http_clock_ms(void)
 {
     return clock_wall_ns() / 1000000u;
@@ -12,7 +14,7 @@ bool http_family_uses_keys(enum http_family family)
     return family == FAMILY_KV || family == FAMILY_SCAN || family == FAMILY_TXN ||
            family == FAMILY_WATCH || family == FAMILY_CHECKPOINTS || family == FAMILY_LEASES ||
            family == FAMILY_KEYS || family == FAMILY_KEY_VALUE_STORE || family == FAMILY_KVS ||
-           family == FAMILY_ETCD;
+           family == FAMILY_ETCD || family == FAMILY_VERSIONS;
 }
 
 struct view_reader *http_server_reader(struct http_server *server, raft_group group)
@@ -53,6 +55,16 @@ bool http_has_cluster(struct http_server *server)
 bool http_is_sharded(struct http_server *server)
 {
     return http_has_cluster(server) && server->is_sharded;
+}
+
+uint32_t http_data_groups_count(struct http_server *server)
+{
+    return http_is_sharded(server) ? TABLETS_COUNT : 1;
+}
+
+bool http_has_versions(const struct http_server *server)
+{
+    return node_formats(server->node) >= FORMATS_AUTHORS;
 }
 
 static void on_busy(uv_idle_t *handle)

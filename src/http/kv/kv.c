@@ -145,19 +145,6 @@ struct params {
     struct query_param all[PARAMS_COUNT];
 };
 
-/* Parses the key in the path, or else in the query, which proxies do not rewrite. */
-static const struct failure *parse_key(struct exchange *exchange, const struct query_param *param)
-{
-    if (exchange->path.count > strlen(PREFIX)) {
-        if (!param->is_present) return exchange_parse_key(exchange, PREFIX);
-        return exchange_wrong_param(exchange, param->name, "omitted if the path has a key");
-    }
-    if (param->value.count == 0) return failure_of_refusal(REFUSAL_KEY_EMPTY);
-    const struct failure *failure = http_check_key_bytes(param->value.count);
-    if (failure == NULL) exchange->key = param->value;
-    return failure;
-}
-
 /* Parses the query, key and options of a write. Responds and returns false if one is invalid. */
 static bool parse_request(struct exchange *exchange, struct params *params, struct command *command)
 {
@@ -174,7 +161,7 @@ static bool parse_request(struct exchange *exchange, struct params *params, stru
     if (exchange->method == METHOD_POST) params_count = PARAMS_COUNT;
     if (!exchange_expect_query(exchange, params->all, params_count)) return false;
 
-    const struct failure *failure = parse_key(exchange, &params->all[PARAM_KEY]);
+    const struct failure *failure = kv_parse_key(exchange, PREFIX, &params->all[PARAM_KEY]);
     if (failure == NULL)
         failure = exchange_parse_options(exchange, &params->all[PARAM_CONSISTENCY]);
     if (failure == NULL && command != NULL) {
@@ -270,17 +257,8 @@ static void serve_post(struct exchange *exchange)
 
 /* ---- reads ---- */
 
-static void on_row(struct exchange *exchange, enum tl_err err, const struct row_view *row)
+void kv_respond_row(struct exchange *exchange, const struct row_view *row)
 {
-    if (err == TL_ERR_NOT_FOUND) {
-        respond_failure(exchange, failure_of_outcome(KV_NOT_FOUND));
-        return;
-    }
-    if (err != TL_OK) {
-        respond_failure(exchange, kv_failure_of_read(exchange, err));
-        return;
-    }
-
     respond_etag(exchange, row->header.revision);
     if (row->header.ttl_s != 0) respond_number(exchange, "Trilith-TTL", row->header.ttl_s);
     uint64_t lease = row->header.expiry.lease;
@@ -299,11 +277,22 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
     respond(exchange, 200, content_type, value);
 }
 
+static void on_row(struct exchange *exchange, enum tl_err err, const struct row_view *row)
+{
+    if (err == TL_OK) {
+        kv_respond_row(exchange, row);
+    } else if (err == TL_ERR_NOT_FOUND) {
+        respond_failure(exchange, failure_of_outcome(KV_NOT_FOUND));
+    } else {
+        respond_failure(exchange, kv_failure_of_read(exchange, err));
+    }
+}
+
 static void serve_get(struct exchange *exchange)
 {
     struct query_param params[] = {{.name = "key"}, {.name = "consistency"}, {.name = "at"}};
     if (!exchange_expect_query(exchange, params, TL_COUNT_OF(params))) return;
-    const struct failure *failure = parse_key(exchange, &params[PARAM_KEY]);
+    const struct failure *failure = kv_parse_key(exchange, PREFIX, &params[PARAM_KEY]);
     if (failure == NULL) failure = exchange_parse_options(exchange, &params[PARAM_CONSISTENCY]);
     if (failure == NULL && params[2].is_present) {
         raft_group group = node_group_of_key(exchange->server->node, exchange->key);

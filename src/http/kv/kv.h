@@ -1,6 +1,6 @@
 /* kv.h - the key/value API under /v1.
  *
- * Role:       Serves keys, scans, transactions, watches, checkpoints and leases. Each handler
+ * Role:       Serves keys, scans, transactions, watches, checkpoints, leases and versions. Each handler
  *             responds now or later.
  * Thread:     the loop thread.
  */
@@ -19,12 +19,27 @@ void checkpoint_serve(struct exchange *exchange);
 #define LEASES_PREFIX "/v1/leases/"
 void leases_serve(struct exchange *exchange);
 void lease_serve(struct exchange *exchange);
+#define VERSIONS_PREFIX "/v1/versions/"
+void version_rules_serve(struct exchange *exchange);
+void versions_serve(struct exchange *exchange);
+void versions_key_serve(struct exchange *exchange);
+
+/* Responds to a GET of a value. */
+void kv_respond_row(struct exchange *exchange, const struct row_view *row);
+/* Serves a page of the indexes of versions, like a scan. */
+void scan_serve_indexes(struct exchange *exchange);
+/* Adds the members of an encoded index to a JSON object. Returns false if it does not decode. */
+bool versions_add_index(struct text *text, struct bytes value);
 
 /* ---- params.c: each function returns NULL if the parameters are valid ---- */
 
 /* Parses a flag. "name", "name=1" and "name=true" set it; "name=0" and "name=false" do not. */
 const struct failure *kv_parse_flag(struct exchange *exchange, const struct query_param *param,
                                     bool *out_is_set);
+/* Sets exchange->key from the path after `prefix`, or else from the parameter, which proxies do not
+ * rewrite. */
+const struct failure *kv_parse_key(struct exchange *exchange, const char *prefix,
+                                   const struct query_param *param);
 /* Builds a range from the three parameters prefix, start and end, in this order. */
 const struct failure *kv_parse_range(const struct query_param params[3],
                                      struct scan_range *out_range);

@@ -14,6 +14,19 @@ const struct failure *kv_parse_flag(struct exchange *exchange, const struct quer
     return exchange_wrong_param(exchange, param->name, "0 or 1");
 }
 
+const struct failure *kv_parse_key(struct exchange *exchange, const char *prefix,
+                                   const struct query_param *param)
+{
+    if (exchange->path.count > strlen(prefix)) {
+        if (!param->is_present) return exchange_parse_key(exchange, prefix);
+        return exchange_wrong_param(exchange, param->name, "omitted if the path has a key");
+    }
+    if (param->value.count == 0) return failure_of_refusal(REFUSAL_KEY_EMPTY);
+    const struct failure *failure = http_check_key_bytes(param->value.count);
+    if (failure == NULL) exchange->key = param->value;
+    return failure;
+}
+
 const struct failure *kv_parse_range(const struct query_param params[3],
                                      struct scan_range *out_range)
 {

@@ -12,6 +12,8 @@
  *
  * A scan at a position uses fetches in both kinds of cluster, because another replica may have a
  * longer history.
+ *
+ * GET /v1/versions is a scan whose rows are the indexes of the keys' versions.
  */
 
 #include "kv.h"
@@ -29,6 +31,7 @@
 
 struct scan {
     struct scan_page page;
+    enum versions_item item;
     bool is_count;
     bool has_content_types;
     uint64_t limit_ns;   /* the time at which this page, or this turn of a count, must end */
@@ -58,7 +61,7 @@ enum {
     PARAM_END,
     PARAM_AFTER,
     PARAM_LIMIT,
-    PARAM_REVERSE,
+    PARAM_REVERSE, /* this and the later parameters do not apply to indexes */
     PARAM_KEYS_ONLY,
     PARAM_COUNT_ONLY,
     PARAM_GROUP,
@@ -81,6 +84,7 @@ static const struct failure *parse_params(struct exchange *exchange,
 {
     const struct failure *failure = kv_parse_range(&params[PARAM_PREFIX], &scan->page.range);
     if (failure != NULL) return failure;
+    scan->page.range.item = scan->item;
     scan->page.range.after = params[PARAM_AFTER].value;
     failure = http_check_key_bytes(scan->page.range.after.count);
     if (failure != NULL) return failure;
@@ -154,7 +158,8 @@ static bool parse_request(struct exchange *exchange, struct scan *scan)
         {.name = "group"},       {.name = "content_types"}, {.name = "at"},
         {.name = "delimiter"},
     };
-    if (!exchange_expect_query(exchange, params, PARAMS_COUNT)) return false;
+    size_t params_count = scan->item == VERSIONS_NONE ? PARAMS_COUNT : PARAM_REVERSE;
+    if (!exchange_expect_query(exchange, params, params_count)) return false;
     const struct failure *failure = exchange_parse_options(exchange, &params[PARAM_CONSISTENCY]);
     if (failure == NULL) failure = parse_params(exchange, params, scan);
     if (failure == NULL) failure = parse_delimiter(exchange, &params[PARAM_DELIMITER], scan);
@@ -178,6 +183,11 @@ static void add_item(struct scan *scan, struct bytes key, const struct row_heade
     if (text->is_refused) return;
     text_add_string(text, scan->page.rows_count > 0 ? ",{" : "{");
     item_add_key(text, key);
+    if (scan->item == VERSIONS_INDEX) {
+        if (!versions_add_index(text, value)) text_discard(text);
+        text_add_string(text, "}");
+        return;
+    }
     if (is_folder(scan, key)) {
         text_add_string(text, ",\"folder\":true,\"revision\":0,\"version\":0}");
         return;
@@ -577,19 +587,11 @@ static bool is_read_here(const struct exchange *exchange)
            is_filled_here(exchange);
 }
 
-void scan_serve(struct exchange *exchange)
+static void serve(struct exchange *exchange, enum versions_item item)
 {
-    if (exchange->method == METHOD_DELETE) {
-        delete_range_serve(exchange);
-        return;
-    }
-    if (exchange->method != METHOD_GET) {
-        respond_method(exchange, "GET, DELETE");
-        return;
-    }
-
     struct scan *scan = exchange_create_state(exchange, sizeof *scan);
-    *scan = (struct scan){.page = {.bytes_max = PAGE_BYTES_MAX, .is_time_up = is_time_up}};
+    *scan = (struct scan){.page = {.bytes_max = PAGE_BYTES_MAX, .is_time_up = is_time_up},
+                          .item = item};
     if (!parse_request(exchange, scan)) return;
     if (!exchange_authorize_range(exchange, RIGHT_READ, &scan->page.range)) return;
 
@@ -597,7 +599,10 @@ void scan_serve(struct exchange *exchange)
     scan->text = respond_make_text(exchange, RESPONSE_BYTES);
     text_add_string(&scan->text, RESPONSE_HEAD);
 
-    if (!is_read_here(exchange)) {
+    if (item != VERSIONS_NONE && !http_has_versions(exchange->server)) {
+        scan->page.is_last = true;
+        respond_scan(exchange, 0);
+    } else if (!is_read_here(exchange)) {
         serve_tablets(exchange);
     } else if (scan->is_count) {
         scan->page.rows_max = UINT32_MAX;
@@ -609,4 +614,22 @@ void scan_serve(struct exchange *exchange)
         exchange_set_prefetch(exchange, describe_page, true);
         exchange_view(exchange, on_page_view);
     }
+}
+
+void scan_serve(struct exchange *exchange)
+{
+    if (exchange->method == METHOD_DELETE) {
+        delete_range_serve(exchange);
+        return;
+    }
+    if (exchange->method != METHOD_GET) {
+        respond_method(exchange, "GET, DELETE");
+        return;
+    }
+    serve(exchange, VERSIONS_NONE);
+}
+
+void scan_serve_indexes(struct exchange *exchange)
+{
+    serve(exchange, VERSIONS_INDEX);
 }

@@ -31,8 +31,9 @@ static void split_target(struct bytes target, struct bytes *out_path, struct byt
  * methods, and paths without a route, need the admin right. */
 enum need {
     NEED_ADMIN,
-    NEED_BACKUP, /* the right backup or admin */
-    NEED_KEYS,   /* any token; rights to keys are checked after the keys are decoded */
+    NEED_BACKUP,        /* the right backup or admin */
+    NEED_KEYS,          /* any token; rights to keys are checked after the keys are decoded */
+    NEED_KEYS_OR_ADMIN, /* NEED_ADMIN for PUT and DELETE, and otherwise NEED_KEYS */
     NEED_TOKEN,
     NEED_NONE,
 };
@@ -53,6 +54,9 @@ static const struct route routes[] = {
     {"/v1/checkpoints", false, FAMILY_CHECKPOINTS, NEED_KEYS, checkpoint_serve},
     {"/v1/leases", false, FAMILY_LEASES, NEED_KEYS, leases_serve},
     {LEASES_PREFIX, true, FAMILY_LEASES, NEED_KEYS, lease_serve},
+    {"/v1/version-rules", false, FAMILY_VERSIONS, NEED_KEYS_OR_ADMIN, version_rules_serve},
+    {"/v1/versions", false, FAMILY_VERSIONS, NEED_KEYS_OR_ADMIN, versions_serve},
+    {VERSIONS_PREFIX, true, FAMILY_VERSIONS, NEED_KEYS_OR_ADMIN, versions_key_serve},
     {"/v3/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
     {"/v3beta/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
     {"/v3alpha/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
@@ -129,6 +133,7 @@ static const struct route *route_of(struct bytes path, struct bytes query)
 {
     /* With the parameter `key`, the request is for one key and not for a range. */
     if (text_is(path, "/v1/kv") && has_key_param(query)) path = bytes_of("/v1/kv/");
+    if (text_is(path, "/v1/versions") && has_key_param(query)) path = bytes_of(VERSIONS_PREFIX);
     for (size_t i = 0; i < TL_COUNT_OF(routes); i++) {
         size_t count = strlen(routes[i].path);
         bool is_valid_length = routes[i].is_prefix ? path.count >= count : path.count == count;
@@ -226,6 +231,8 @@ static enum need need_of(const struct exchange *exchange, const struct route *ro
         return NEED_NONE;
     }
     if (route->need == NEED_KEYS || route->need == NEED_BACKUP) return route->need;
+    if (route->need == NEED_KEYS_OR_ADMIN)
+        return is_reading(exchange) || exchange->method == METHOD_POST ? NEED_KEYS : NEED_ADMIN;
     if (!is_reading(exchange)) return NEED_ADMIN;
     return route->serve == readyz_serve && exchange->query.count > 0 ? NEED_TOKEN : route->need;
 }

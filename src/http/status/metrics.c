@@ -683,6 +683,7 @@ static void add_requests(struct text *text, const struct http_counters *counters
         [FAMILY_WATCH] = "watch",
         [FAMILY_CHECKPOINTS] = "checkpoints",
         [FAMILY_LEASES] = "leases",
+        [FAMILY_VERSIONS] = "versions",
         [FAMILY_KV] = "kv",
         [FAMILY_KEYS] = "keys",
         [FAMILY_STATUS] = "status",

@@ -115,6 +115,7 @@ static void put_hashes(json_t *group, const struct node_group_status *status)
     json_put_hash(group, "chain_hash", status->state.chain_hash);
     json_put_hash(group, "rows_digest", status->state.rows_digest);
     json_put_hash(group, "records_digest", status->state.records_digest);
+    json_put_hash(group, "versions_digest", status->state.versions_digest);
 }
 
 static void put_group(json_t *array, const struct http_server *server, bool has_hashes,

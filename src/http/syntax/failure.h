@@ -165,6 +165,16 @@ struct failure {
     X(REFUSAL_DELETE_ALL, 400, "bad_request",                                                      \
       "the request needs either a prefix, start or end, none of which may be empty, or all=1 to "  \
       "delete all keys")                                                                           \
+    X(REFUSAL_RULE_BODY, 400, "bad_request",                                                       \
+      "this request takes no body; prefix, count and deleted_for belong in the query")             \
+    X(REFUSAL_RULE_OVERLAP, 409, "rule_conflict",                                                  \
+      "the prefix overlaps that of another rule; `trilith versions list` shows the rules")         \
+    X(REFUSAL_RULE_REMOVING, 409, "rule_conflict",                                                 \
+      "a rule for these keys is still being removed; repeat the request when it is gone")          \
+    X(REFUSAL_RULES_FULL, 409, "rule_conflict", "a cluster can have at most 32 rules")             \
+    X(REFUSAL_NO_VERSIONS, 404, "not_found",                                                       \
+      "the key has no lasting versions; `trilith versions keep` sets a rule that keeps them")      \
+    X(REFUSAL_VERSION_GONE, 410, "compacted", "no value of the key with this revision is kept")    \
     X(REFUSAL_POSITION, 400, "bad_request",                                                        \
       "the position must be a revision; for a range in a cluster with shards, 24 revisions "       \
       "joined by dots; it may end with @ and the 16 digits of a cluster")                          \
@@ -262,6 +272,8 @@ struct failure {
       "(below 2^53) and optionally time_us")                                                       \
     X(REFUSAL_NOT_EMPTY, 409, "not_empty",                                                         \
       "the cluster has been written to; a backup can only be restored into a new cluster")         \
+    X(REFUSAL_HAS_RULES, 409, "not_empty",                                                         \
+      "the cluster has rules for versions, and a backup brings its own; remove them first")        \
     X(REFUSAL_OTHER_RESTORE, 409, "not_empty",                                                     \
       "the restore of another backup has begun; complete it, or start a new cluster")              \
     X(REFUSAL_NO_RESTORE, 409, "no_restore", "no restore is under way")                            \
