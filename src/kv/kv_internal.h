@@ -233,8 +233,8 @@ TL_MUST_CHECK enum tl_err kv_index_append(struct kv_apply *apply, const struct v
                                           struct kv_index *index, struct version version,
                                           const struct kv_row *row);
 
-/* Records a change that this entry has made, if a rule covers the key. `row` is the new row, or NULL
- * after a deletion. */
+/* Records a change that this entry has made, if a rule covers the key. `row` is the new row, or
+ * NULL after a deletion. */
 TL_MUST_CHECK enum tl_err kv_versions_record(struct kv_apply *apply, struct bytes key,
                                              enum version_change change, const struct kv_row *row);
 /* Stores an item of a backup. */

@@ -95,8 +95,9 @@ static enum tl_err adopt(struct kv_apply *apply, struct version_rule *rule, stru
     return kv_index_append(apply, rule, index, version, row);
 }
 
-/* Keeps a time from lying after the group's clock (V4). A time that is only a little ahead, as after
- * a restore on other machines, advances the clock instead. Returns whether the time has changed. */
+/* Keeps a time from lying after the group's clock (V4). A time that is only a little ahead, as
+ * after a restore on other machines, advances the clock instead. Returns whether the time has
+ * changed. */
 static bool settle_time(struct kv_apply *apply, uint64_t *time_us)
 {
     uint64_t *clock_us = &apply->group.clock_us;

@@ -237,9 +237,9 @@ struct kv_result {
     uint64_t group_revision; /* the group's revision after the entry */
     raft_index index;
     /* Borrowed. For a transaction, the results of its operations (txn.h); empty for a retry if they
-     * were too large for the idempotency record. For DELETE_RANGE and PURGE, the first remaining key of the
-     * range, if any. For a RENEW of a list, an i64 for each lease: its TTL, 0 if it does not exist,
-     * or RENEW_NOT_OWNER. */
+     * were too large for the idempotency record. For DELETE_RANGE and PURGE, the first remaining
+     * key of the range, if any. For a RENEW of a list, an i64 for each lease: its TTL, 0 if it does
+     * not exist, or RENEW_NOT_OWNER. */
     struct bytes results;
     /* The buf that contains `results`, or NULL. To keep the results, a caller acquires this buf, or
      * copies them if it is NULL. */

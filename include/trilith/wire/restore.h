@@ -20,8 +20,8 @@ struct load_traits {
 };
 
 /* Checks the value of a load command: a sequence of at least one snapshot item, each of which is a
- * row, a lease, an idempotency record or an item of versions with correct checksums. Returns NULL, or a static sentence
- * that says what is wrong. */
+ * row, a lease, an idempotency record or an item of versions with correct checksums. Returns NULL,
+ * or a static sentence that says what is wrong. */
 const char *load_check_items(struct bytes items, struct load_traits *out_traits);
 
 /* Every revision is below this limit, so that a JSON parser that uses doubles reads it exactly. */

@@ -1,7 +1,7 @@
 /* kv.h - the key/value API under /v1.
  *
- * Role:       Serves keys, scans, transactions, watches, checkpoints, leases and versions. Each handler
- *             responds now or later.
+ * Role:       Serves keys, scans, transactions, watches, checkpoints, leases and versions. Each
+ *             handler responds now or later.
  * Thread:     the loop thread.
  */
 

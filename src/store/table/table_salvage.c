@@ -1,8 +1,8 @@
 /* table_salvage.c - copies the intact items of a damaged table.
  *
- * Only rows, versions, records, leases, intents and commit records are copied. The queue and the index items
- * are derived from them, and the state gets the sums of the copy, so the copy passes every check of
- * a table.
+ * Only rows, versions, records, leases, intents and commit records are copied. The queue and the
+ * index items are derived from them, and the state gets the sums of the copy, so the copy passes
+ * every check of a table.
  *
  * The digests of the state row decide whether anything is lost. If a digest differs and no damaged
  * item explains that, a page is outdated or misplaced, and no item of that kind is certain.
