@@ -5,32 +5,57 @@
 
 #include "kv_internal.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
+
+static uint32_t keys_max_of(bool is_whole)
+{
+    return is_whole ? KV_WHOLE_KEYS_MAX : KV_DELETION_KEYS_MAX;
+}
+
+static struct kv_deletion *create(bool is_whole)
+{
+    struct kv_deletion *deletion =
+        xmalloc(sizeof *deletion + keys_max_of(is_whole) * sizeof deletion->rows[0]);
+    *deletion = (struct kv_deletion){.is_whole = is_whole};
+    return deletion;
+}
 
 struct kv_deletion *kv_deletion_create(void)
 {
-    struct kv_deletion *deletion = malloc(sizeof *deletion);
-    TL_ASSERT(deletion != NULL);
-    deletion->count = 0;
-    deletion->bytes = 0;
-    return deletion;
+    return create(false);
+}
+
+/* Counts a row against the limits of the deletion. Returns false if it exceeds one. No limit
+ * depends on whether this replica keeps a history. */
+static bool count_row(const struct kv_apply *apply, struct kv_deletion *deletion, struct bytes key,
+                      const struct kv_row *old)
+{
+    size_t bytes = old->header.value_bytes + key_excess_bytes(key.count);
+    size_t bytes_max = KV_DELETION_BYTES_MAX;
+    if (deletion->is_whole) {
+        bytes = event_bytes(&(struct event){.key = key, .previous = old->row});
+        bytes_max = EVENT_REVISION_BYTES_MAX;
+        deletion->versioned_count += kv_rule_of(apply, key) != NULL;
+    }
+    if (deletion->bytes + bytes > bytes_max || deletion->versioned_count > KV_DELETION_KEYS_MAX)
+        return false;
+    deletion->bytes += bytes;
+    return true;
 }
 
 enum tl_err kv_deletion_add(struct kv_apply *apply, struct kv_deletion *deletion, struct bytes key,
                             bool is_expired, bool *out_is_added)
 {
     *out_is_added = false;
-    if (deletion->count == KV_DELETION_KEYS_MAX) return TL_OK;
+    if (deletion->count == keys_max_of(deletion->is_whole)) return TL_OK;
     struct kv_row old;
     enum tl_err err = kv_row_read(apply, key, &old);
     if (err != TL_OK) return err;
     if (!old.exists) return kv_apply_corrupt(apply, "the row of a deadline or lease is missing");
 
-    size_t bytes = old.header.value_bytes + key_excess_bytes(key.count);
-    if (deletion->bytes + bytes > KV_DELETION_BYTES_MAX) return TL_OK;
-    deletion->bytes += bytes;
-    deletion->rows[deletion->count++] = (struct kv_deleted){key, old, is_expired};
-    *out_is_added = true;
+    *out_is_added = count_row(apply, deletion, key, &old);
+    if (*out_is_added)
+        deletion->rows[deletion->count++] = (struct kv_deleted){key, old, is_expired};
     return TL_OK;
 }
 
@@ -91,21 +116,47 @@ enum tl_err kv_deletion_execute_part(struct kv_apply *apply, const struct kv_del
     return err;
 }
 
+/* Replaces a step, which ends before *next, by the whole range if that fits into one revision. */
+static enum tl_err try_whole(struct kv_apply *apply, const struct kv_range *range,
+                             struct kv_deletion **deletion, struct bytes *next)
+{
+    struct kv_deletion *whole = create(true);
+    struct bytes rest;
+    enum tl_err err = kv_deletion_add_range(apply, whole, range, &rest);
+    if (err != TL_OK || rest.count > 0) {
+        free(whole);
+        return err;
+    }
+    free(*deletion);
+    *deletion = whole;
+    *next = rest;
+    apply->keeps_previous = true;
+    return TL_OK;
+}
+
 enum tl_err kv_delete_range(struct kv_apply *apply, const struct command *command,
                             struct kv_result *result)
 {
     static const uint8_t kind = ENV_KEY_ROW;
     const struct kv_range range = {
         .prefix = bytes_make(&kind, 1), .start = command->key, .end = command->value};
-    struct kv_deletion *deletion = kv_deletion_create();
-    enum tl_err err = kv_deletion_add_range(apply, deletion, &range, &result->results);
-    if (err == TL_OK) err = kv_deletion_execute(apply, deletion);
-    apply->range_step = (struct kv_range_step){.is_executed = true,
-                                               .is_last = result->results.count == 0,
-                                               .end_hash = hash_checksum(range.end)};
 
-    result->status = KV_DELETED;
-    result->deleted_count = deletion->count;
+    /* Most ranges fit into a step, which needs far less memory. */
+    struct kv_deletion *deletion = kv_deletion_create();
+    struct bytes next;
+    enum tl_err err = kv_deletion_add_range(apply, deletion, &range, &next);
+    if (err == TL_OK && next.count > 0 && command->extent != DELETION_STEP)
+        err = try_whole(apply, &range, &deletion, &next);
+
+    result->status = KV_TXN_TOO_LARGE;
+    if (err == TL_OK && (next.count == 0 || command->extent != DELETION_WHOLE)) {
+        err = kv_deletion_execute(apply, deletion);
+        apply->range_step = (struct kv_range_step){
+            .is_executed = true, .is_last = next.count == 0, .end_hash = hash_checksum(range.end)};
+        result->status = KV_DELETED;
+        result->deleted_count = deletion->count;
+        result->results = next;
+    }
     result->revision = apply->group.revision;
     free(deletion);
     return err;

@@ -29,6 +29,7 @@ struct kv_apply {
     struct history *history;   /* kv_state.history; may be NULL */
     struct history *deletions; /* kv_state.deletions; may be NULL */
     size_t previous_bytes; /* total size of the previous rows in this entry's watch events so far */
+    bool keeps_previous;   /* true if the events are known to fit with all previous rows */
     struct kv_attempts *attempts; /* points to kv_state.attempts */
     struct kv_versions *versions; /* points to kv_state.versions */
     /* The next three fields describe the versions that this entry writes. */
@@ -252,13 +253,17 @@ TL_MUST_CHECK enum tl_err kv_purge(struct kv_apply *apply, const struct command 
 
 /* The rows that an entry is going to delete. */
 struct kv_deletion {
+    bool is_whole; /* true if the limits are those of KV_WHOLE_KEYS_MAX */
     uint32_t count;
-    size_t bytes; /* total size of the rows' values, and key_excess_bytes() of their keys */
+    uint32_t versioned_count; /* if is_whole, the keys that a rule covers */
+    /* The total size of the events if is_whole. Otherwise that of the rows' values, and
+     * key_excess_bytes() of their keys. */
+    size_t bytes;
     struct kv_deleted {
         struct bytes key; /* borrowed until kv_table_end() */
         struct kv_row old;
         bool is_expired;
-    } rows[KV_DELETION_KEYS_MAX];
+    } rows[];
 };
 struct kv_deletion *kv_deletion_create(void); /* the caller calls free() */
 

@@ -185,6 +185,12 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
         uint8_t space[ENV_KEY_BYTES_MAX];
         const struct versions_key first = {.item = VERSIONS_INDEX, .key = command.key};
         add_visited(prefetch, versions_key_make(first, space), SWEEP_ITEMS_MAX);
+    } else if (command.extent != DELETION_STEP) {
+        prefetch_enlarge_unit(prefetch);
+        prefetch_add_rows(prefetch, (struct prefetch_range){.start = command.key,
+                                                            .end = command.value,
+                                                            .items_max = KV_WHOLE_KEYS_MAX + 1,
+                                                            .bytes_max = EVENT_REVISION_BYTES_MAX});
     } else if (command.type == COMMAND_TICK) {
         add_numbered(prefetch, ENV_KEY_DEADLINE, state->first_deadline_us,
                      TL_MAX(state->group.lease_time_us, command.stamp_us) + 1);

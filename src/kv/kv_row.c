@@ -42,7 +42,8 @@ static void add_event(struct kv_apply *apply, struct bytes key, struct bytes row
         .revision = apply->revision, .key = key, .row = row, .is_expired = is_expired};
     if (old->exists) {
         apply->previous_bytes += old->row.count;
-        event.is_previous_dropped = apply->previous_bytes > EVENT_PREVIOUS_BYTES_MAX;
+        event.is_previous_dropped =
+            apply->previous_bytes > EVENT_PREVIOUS_BYTES_MAX && !apply->keeps_previous;
         if (!event.is_previous_dropped) event.previous = old->row;
         view_request_value(event.previous);
     }

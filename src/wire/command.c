@@ -163,6 +163,8 @@ static bool enums_are_valid(const struct command *command)
 
 static bool format_is_valid(const struct command *command)
 {
+    bool has_extent = command->format != 0 && command->type == COMMAND_DELETE_RANGE;
+    if (command->extent > (has_extent ? DELETION_WHOLE : DELETION_STEP)) return false;
     if (command->format == 0) return command->author.count == 0 && command->clock_us == 0;
     return command->format >= FORMATS_AUTHORS && command->format <= FORMATS_NEWEST &&
            command->author.count <= AUTHOR_BYTES_MAX && command->clock_us <= COMMAND_CLOCK_US_MAX;
@@ -340,7 +342,8 @@ struct buf *command_encode(const struct command *command)
     write_u32(entry, command->records_max);
     write_u8(entry, command->format);
     write_u8(entry, (uint8_t)command->author.count);
-    write_u16(entry, 0);
+    write_u8(entry, (uint8_t)command->extent);
+    write_u8(entry, 0);
     write_u64(entry, command->condition_revision);
     write_u64(entry, command->raw_operand);
     write_u64(entry, command->origin);
@@ -425,7 +428,8 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.records_max = read_u32(&reader);
     command.format = read_u8(&reader);
     uint8_t author_bytes = read_u8(&reader);
-    uint16_t zero = read_u16(&reader);
+    command.extent = (enum deletion_extent)read_u8(&reader);
+    uint8_t zero = read_u8(&reader);
     command.condition_revision = read_u64(&reader);
     command.raw_operand = read_u64(&reader);
     command.origin = read_u64(&reader);
@@ -482,6 +486,7 @@ bool command_is_enabled(const struct command *command, uint64_t formats)
     if (formats == FORMATS_NONE) formats = FORMATS_OLDEST;
 
     uint32_t first_format = TL_MAX(command_row(command->type)->first_format, command->format);
+    if (command->extent != DELETION_STEP) first_format = TL_MAX(first_format, FORMATS_AUTHORS);
     struct txn *txn = txn_of_command(command);
     if (txn != NULL) first_format = TL_MAX(first_format, txn_traits(txn).first_format);
     txn_destroy(txn);

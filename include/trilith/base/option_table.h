@@ -140,6 +140,9 @@
     COUNT(MAX_TXN_OPS, "max-txn-ops", LIMITS, "N", http.txn_ops_max, "128", "1", "1024",           \
         "How many comparisons a transaction of etcd's API may contain, and how many operations "   \
         "in each branch; at most {high}")                                                          \
+    FLAG(ALLOW_STEPWISE_DELETES, "allow-stepwise-deletes", LIMITS, http.allows_stepwise_deletes,   \
+        "Let etcd's DeleteRange take several revisions for a range that is too large for one, "    \
+        "instead of refusing it")                                                                  \
     SIZE(MAX_VALUE_SIZE, "max-value-size", LIMITS, http.value_bytes_max, "1MiB", "1", "2MiB",      \
         "Maximum size of a value, at most {high}")                                                 \
                                                                                                    \

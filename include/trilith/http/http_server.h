@@ -30,6 +30,7 @@ struct http_server_options {
     uint32_t value_bytes_max;      /* --max-value-size */
     uint32_t request_bytes_max;    /* --max-request-size, for etcd's API */
     uint32_t txn_ops_max;          /* --max-txn-ops, for etcd's API */
+    bool allows_stepwise_deletes;  /* --allow-stepwise-deletes, for etcd's API */
     uint32_t idempotency_records;  /* --idempotency-records */
     uint32_t connections_max; /* the connection limit, which leaves descriptors for other uses */
     /* --client-memory, the limit for incomplete bodies and unsent responses. */

@@ -29,6 +29,9 @@
  * the total size of their values. */
 #define KV_DELETION_KEYS_MAX 1024u
 #define KV_DELETION_BYTES_MAX (4u * 1024u * 1024u)
+/* The limit of the keys of a range that is deleted as a whole. Their events must also fit into
+ * EVENT_REVISION_BYTES_MAX, and at most KV_DELETION_KEYS_MAX of them may have lasting versions. */
+#define KV_WHOLE_KEYS_MAX 30000u
 /* Limits of a tablet's intents, of the total size of their parts, and of its commit records. */
 #define KV_INTENTS_MAX 1024u
 #define KV_INTENTS_BYTES_MAX (2u * 1024u * 1024u)

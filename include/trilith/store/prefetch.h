@@ -50,6 +50,9 @@ TL_MUST_CHECK bool prefetch_select(struct prefetch *prefetch, struct views *view
 uint32_t prefetch_begin_unit(struct prefetch *prefetch);
 uint32_t prefetch_units_count(const struct prefetch *prefetch);
 
+/* Raises the limits of the unit to what the deletion of a whole range reads. */
+void prefetch_enlarge_unit(struct prefetch *prefetch);
+
 /* Which lasting versions a unit reads together with each row or index. */
 enum prefetch_versions {
     PREFETCH_NO_VERSIONS,

@@ -34,6 +34,13 @@ enum command_condition {
     CONDITION_ABSENT = 3,   /* If-None-Match: * */
 };
 
+/* How much a COMMAND_DELETE_RANGE deletes. These numbers are stored. */
+enum deletion_extent {
+    DELETION_STEP = 0,          /* the first keys of the range; the only extent without a format */
+    DELETION_WHOLE_OR_STEP = 1, /* the whole range if that fits into one revision, or else a step */
+    DELETION_WHOLE = 2,         /* the whole range, or nothing and the status KV_TXN_TOO_LARGE */
+};
+
 struct command {
     enum command_type type;
     /* The format version whose rules apply to the command, or 0 below FORMATS_AUTHORS. With 0,
@@ -41,6 +48,7 @@ struct command {
     uint8_t format;
     struct bytes author; /* who has sent the request; empty if anonymous; <= AUTHOR_BYTES_MAX */
     uint64_t clock_us;   /* the leader's wall clock; see command_set_clock() */
+    enum deletion_extent extent; /* not part of the fingerprint either */
     enum command_condition condition;
     uint64_t condition_revision;
     bool value_is_json; /* true if `value` has been validated as a single JSON text */

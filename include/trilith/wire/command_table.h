@@ -109,7 +109,7 @@ enum command_flag {
     X(COMMAND_TICK, 15, "tick", CMD_CLASS_GROUP, 7,                                                \
       CMD_READS_RANGE | CMD_UNBLOCKS | CMD_PASSES_FULL)                                            \
                                                                                                    \
-    /* Deletes a limited number of keys from the start of the range. */                            \
+    /* Deletes the range, or a limited number of keys from its start; see `extent`. */             \
     X(COMMAND_DELETE_RANGE, 16, "delete_range", CMD_CLASS_RANGE, 7,                                \
       CMD_KEYED | CMD_IN_TXN | CMD_READS_RANGE | CMD_PASSES_FULL)                                  \
                                                                                                    \

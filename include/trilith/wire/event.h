@@ -14,7 +14,7 @@
 
 #define EVENT_HEAD_BYTES 20u
 /* Limit of the total size of previous rows in one revision. Further events of the revision omit the
- * previous row. */
+ * previous row. The deletion of a whole range has only the next limit, and omits none. */
 #define EVENT_PREVIOUS_BYTES_MAX (8u * 1024u * 1024u)
 /* Limit of the total size of the events of one revision. The last term is for everything in the
  * events of a transaction's writes except their values and previous rows. */

@@ -118,7 +118,7 @@ static void count_written_groups(struct exchange *exchange, void (*run)(struct e
 {
     struct fetch fetches[TABLETS_COUNT];
     uint32_t count = http_data_groups_count(exchange->server);
-    enum fetch_kind kind = http_has_versions(exchange->server) ? FETCH_RULES : FETCH_COUNT;
+    enum fetch_kind kind = http_has_format_9(exchange->server) ? FETCH_RULES : FETCH_COUNT;
     for (uint32_t i = 0; i < count; i++) {
         fetches[i] = (struct fetch){.kind = kind, .group = i + 1};
     }

@@ -146,11 +146,12 @@ void serve_put(struct etcd_call *call)
         reads_admit_write(call, request->prev_kv, start_put);
 }
 
-/* ---- DeleteRange: one log entry per step, each with its own timeout ---- */
+/* ---- DeleteRange: one log entry, or if that is allowed, steps with their own timeouts ---- */
 
 struct deletion {
     Etcd__DeleteResponse response;
     struct key_range rest;
+    enum deletion_extent extent; /* that of the next step */
     bool is_last;
     struct key_copy next[2]; /* alternating buffers for a step's start and end keys */
     uint32_t steps_count;
@@ -166,8 +167,11 @@ static void start_step(struct etcd_call *call, uint64_t revision)
         call_respond(call, &deletion->response);
         return;
     }
-    struct command command = {
-        .type = COMMAND_DELETE_RANGE, .key = deletion->rest.start, .value = deletion->rest.end};
+    struct command command = {.type = COMMAND_DELETE_RANGE,
+                              .extent = deletion->extent,
+                              .key = deletion->rest.start,
+                              .value = deletion->rest.end};
+    deletion->extent = DELETION_STEP;
     call->exchange->deadline_ns = 0;
     call_write(call, &command, on_step);
 }
@@ -176,6 +180,11 @@ static void on_step(struct etcd_call *call, const struct kv_result *result)
 {
     const Etcd__DeleteRequest *request = call->request;
     struct deletion *deletion = call->state;
+    if (result->status == KV_TXN_TOO_LARGE) {
+        call->has_written = false;
+        call_fail(call, ETCD_NOT_ATOMIC);
+        return;
+    }
     struct key_range deleted = deletion->rest;
     deletion->response.header = call_header(call, result->group_revision);
     deletion->response.deleted += (int64_t)result->deleted_count;
@@ -201,6 +210,11 @@ static void on_step(struct etcd_call *call, const struct kv_result *result)
 
 static void start_deletion(struct etcd_call *call)
 {
+    struct deletion *deletion = call->state;
+    const struct http_server *server = call->exchange->server;
+    if (http_has_format_9(server))
+        deletion->extent =
+            server->options.allows_stepwise_deletes ? DELETION_WHOLE_OR_STEP : DELETION_WHOLE;
     start_step(call, 0);
 }
 

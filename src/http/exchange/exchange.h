@@ -596,9 +596,9 @@ bool http_has_cluster(struct http_server *server);
 bool http_is_sharded(struct http_server *server);
 /* Returns the number of groups with keys, which are numbered from NODE_DATA_GROUP on. */
 uint32_t http_data_groups_count(struct http_server *server);
-/* Returns whether the cluster has the format for lasting versions. Until then it has none of them,
- * and a member may not know the fetches that read them. */
-bool http_has_versions(const struct http_server *server);
+/* Returns whether the cluster has FORMATS_AUTHORS. Until then it has no lasting versions, and a
+ * member may not know the fetches that read them. */
+bool http_has_format_9(const struct http_server *server);
 /* Makes the loop turn again at once, even if no input arrives. */
 void http_server_stay_awake(struct http_server *server);
 

@@ -62,7 +62,7 @@ uint32_t http_data_groups_count(struct http_server *server)
     return http_is_sharded(server) ? TABLETS_COUNT : 1;
 }
 
-bool http_has_versions(const struct http_server *server)
+bool http_has_format_9(const struct http_server *server)
 {
     return node_formats(server->node) >= FORMATS_AUTHORS;
 }

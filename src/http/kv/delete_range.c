@@ -1,9 +1,9 @@
 /* delete_range.c - DELETE /v1/kv: deletes the keys of a range.
  *
- * One log entry deletes a limited number of keys, so the request proceeds in steps: group by group,
- * and within a group from the key at which the previous step ended. Each step has a timeout and an
- * idempotency record of its own. A repeated request therefore replays the steps that were executed,
- * and continues after them.
+ * Without shards, the first log entry deletes the whole range if that fits into one revision.
+ * Otherwise the request proceeds in steps: group by group, and within a group from the key at which
+ * the previous step ended. Each step has a timeout and an idempotency record of its own. A repeated
+ * request therefore replays the steps that were executed, and continues after them.
  */
 
 #include "kv.h"
@@ -16,6 +16,7 @@ struct range_deletion {
     uint64_t steps_count;
     uint64_t deleted_count;
     raft_group group;
+    enum deletion_extent extent; /* that of the next step */
 };
 
 static void start_step(struct exchange *exchange);
@@ -41,6 +42,8 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
         "another process has used this Trilith-Sequence in a part of the range", true};
     if (err == TL_OK && result->status == KV_SESSION_COPIED && deletion->deleted_count > 0)
         failure = &overtaken;
+    if (err == TL_OK && result->status == KV_TXN_TOO_LARGE)
+        failure = failure_of_refusal(REFUSAL_NOT_ATOMIC);
     if (failure != NULL) {
         respond_error(exchange, failure);
         return;
@@ -60,7 +63,8 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
         if (is_sharded) exchange->revision = exchange->causal_token_us = 0;
         struct text text = text_make(exchange->pool, 48);
         item_add_number(&text, "{\"deleted\":", deletion->deleted_count);
-        text_add_string(&text, "}");
+        bool is_atomic = !is_sharded && deletion->steps_count == 1;
+        text_add_string(&text, is_atomic ? ",\"atomic\":true}" : ",\"atomic\":false}");
         respond_json(exchange, 200, &text);
         return;
     }
@@ -75,28 +79,38 @@ static void start_step(struct exchange *exchange)
     struct range_deletion *deletion = exchange->handler_state;
     exchange->options.idempotency_key = deletion->idempotency_key;
     exchange->options.idempotency_key.low += deletion->steps_count++;
-    struct command command = {
-        .type = COMMAND_DELETE_RANGE, .key = deletion->start, .value = deletion->bounds.end};
+    struct command command = {.type = COMMAND_DELETE_RANGE,
+                              .extent = deletion->extent,
+                              .key = deletion->start,
+                              .value = deletion->bounds.end};
+    deletion->extent = DELETION_STEP;
     exchange_write_in(exchange, deletion->group, &command, on_step);
 }
 
-static const struct failure *parse_request(struct exchange *exchange, struct scan_range *out_range)
+static const struct failure *parse_request(struct exchange *exchange, struct scan_range *out_range,
+                                           bool *out_is_atomic)
 {
-    struct query_param params[] = {
-        {.name = "prefix"}, {.name = "start"}, {.name = "end"}, {.name = "all"}};
+    struct query_param params[] = {{.name = "prefix"},
+                                   {.name = "start"},
+                                   {.name = "end"},
+                                   {.name = "all"},
+                                   {.name = "atomic"}};
     bool is_all = false;
     const struct failure *failure = exchange_parse_query(exchange, params, TL_COUNT_OF(params));
     if (failure == NULL) failure = exchange_parse_options(exchange, NULL);
     if (failure == NULL) failure = kv_parse_range(params, out_range);
     if (failure == NULL) failure = kv_parse_flag(exchange, &params[3], &is_all);
+    if (failure == NULL) failure = kv_parse_flag(exchange, &params[4], out_is_atomic);
     if (failure != NULL) return failure;
+    if (*out_is_atomic && http_is_sharded(exchange->server))
+        return exchange_wrong_param(exchange, "atomic", "omitted in a cluster with shards");
     if (exchange->options.condition != CONDITION_NONE) {
         return failure_of_refusal(REFUSAL_NO_CONDITION);
     }
 
     /* An empty value is probably an unset variable, and must not widen the range. */
     bool is_all_requested = is_all && params[3].value.count > 0;
-    for (size_t i = 0; i < TL_COUNT_OF(params) && !is_all_requested; i++) {
+    for (size_t i = 0; i < 4 && !is_all_requested; i++) {
         if (params[i].is_present && params[i].value.count == 0) {
             return failure_of_refusal(REFUSAL_DELETE_ALL);
         }
@@ -107,7 +121,8 @@ static const struct failure *parse_request(struct exchange *exchange, struct sca
 void delete_range_serve(struct exchange *exchange)
 {
     struct scan_range range;
-    const struct failure *failure = parse_request(exchange, &range);
+    bool is_atomic;
+    const struct failure *failure = parse_request(exchange, &range, &is_atomic);
     if (failure != NULL) {
         respond_failure(exchange, failure);
         return;
@@ -116,6 +131,11 @@ void delete_range_serve(struct exchange *exchange)
     struct range_deletion *deletion = exchange_create_state(exchange, sizeof *deletion);
     *deletion = (struct range_deletion){.idempotency_key = exchange->options.idempotency_key,
                                         .group = NODE_DATA_GROUP};
+    if (is_atomic) {
+        deletion->extent = DELETION_WHOLE;
+    } else if (!http_is_sharded(exchange->server) && http_has_format_9(exchange->server)) {
+        deletion->extent = DELETION_WHOLE_OR_STEP;
+    }
     event_filter_set_range(&deletion->bounds, range.prefix, range.start, range.end,
                            exchange_alloc(exchange, range.prefix.count + 1));
     deletion->start = deletion->bounds.start;

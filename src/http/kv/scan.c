@@ -599,7 +599,7 @@ static void serve(struct exchange *exchange, enum versions_item item)
     scan->text = respond_make_text(exchange, RESPONSE_BYTES);
     text_add_string(&scan->text, RESPONSE_HEAD);
 
-    if (item != VERSIONS_NONE && !http_has_versions(exchange->server)) {
+    if (item != VERSIONS_NONE && !http_has_format_9(exchange->server)) {
         scan->page.is_last = true;
         respond_scan(exchange, 0);
     } else if (!is_read_here(exchange)) {

@@ -99,7 +99,7 @@ static void on_rules(struct exchange *exchange, enum tl_err err, uint32_t at,
 
 static void list_rules(struct exchange *exchange)
 {
-    if (!http_has_versions(exchange->server)) {
+    if (!http_has_format_9(exchange->server)) {
         respond_rules(exchange);
         return;
     }

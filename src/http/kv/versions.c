@@ -103,7 +103,7 @@ static void serve_get(struct exchange *exchange, const struct query_param *revis
         !exchange_authorize_key(exchange, RIGHT_READ)) {
         return;
     }
-    if (http_has_versions(exchange->server)) {
+    if (http_has_format_9(exchange->server)) {
         exchange_fetch(exchange, fetch, 1, on_fetched);
     } else {
         on_fetched(exchange, TL_ERR_NOT_FOUND, 0, NULL);

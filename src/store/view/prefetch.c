@@ -15,9 +15,10 @@
 #include "view_internal.h"
 
 #define READERS_MAX 32u /* more than the number of groups */
-/* The limits of a unit, which are larger than what one log entry can delete. */
+/* The limits of a unit, which are larger than what one step of a deletion reads. */
 #define UNIT_ITEMS_MAX 8192u
 #define UNIT_BYTES_MAX (5u * 1024u * 1024u)
+#define LARGE_UNIT_FACTOR 5u /* these many times more cover the deletion of a whole range */
 #define DEFER_AFTER_BYTES (8u * 1024u * 1024u)
 /* The limits of the deleted items in a walk: within its range, and directly after it. A tick skips
  * the latter to find the next deadline. */
@@ -29,6 +30,7 @@ struct unit {
     size_t bytes;               /* the size of these items */
     uint32_t range_items_count; /* the result of prefetch_items_count() */
     bool is_deferred;
+    bool is_large;
     enum prefetch_versions versions;
 };
 
@@ -109,6 +111,12 @@ uint32_t prefetch_begin_unit(struct prefetch *prefetch)
 uint32_t prefetch_units_count(const struct prefetch *prefetch)
 {
     return prefetch->units_count;
+}
+
+void prefetch_enlarge_unit(struct prefetch *prefetch)
+{
+    TL_ASSERT(prefetch->units_count > 0);
+    prefetch->units[prefetch->unit].is_large = true;
 }
 
 void prefetch_set_versions(struct prefetch *prefetch, enum prefetch_versions versions)
@@ -211,7 +219,8 @@ struct walk {
 
 static bool is_unit_full(const struct unit *unit)
 {
-    return unit->items_count >= UNIT_ITEMS_MAX || unit->bytes >= UNIT_BYTES_MAX;
+    size_t factor = unit->is_large ? LARGE_UNIT_FACTOR : 1;
+    return unit->items_count >= factor * UNIT_ITEMS_MAX || unit->bytes >= factor * UNIT_BYTES_MAX;
 }
 
 /* Returns the size above which a task reads only the first page of a value. */

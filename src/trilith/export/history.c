@@ -250,9 +250,11 @@ static void on_range_events(void *context, uint32_t part, const json_t *events)
     if (step.keys_count == 0) return;
 
     size_t largest_bytes = VALUE_BYTES_MAX + key_excess_bytes(KEY_BYTES_MAX);
+    bool is_whole =
+        step.keys_count > KV_DELETION_KEYS_MAX || step.rows_bytes > KV_DELETION_BYTES_MAX;
     /* The step continues the open deletion if its first row did not fit into the previous step,
      * unless all its keys were written after that deletion began. */
-    if (tablet->open_first != NULL && is_full(&tablet->last, step.first_row_bytes) &&
+    if (!is_whole && tablet->open_first != NULL && is_full(&tablet->last, step.first_row_bytes) &&
         step.newer_count < step.keys_count) {
         tablet->open.keys_count += step.keys_count;
         tablet->open.newer_count += step.newer_count;
@@ -264,8 +266,8 @@ static void on_range_events(void *context, uint32_t part, const json_t *events)
 
     const struct deletion deletion = {.before = deletions->reader.reached.revisions[part] - 1,
                                       .keys_count = step.keys_count};
-    /* A step that had capacity for any further row is a complete deletion. */
-    if (!is_full(&step, largest_bytes)) {
+    /* A deletion is complete if it exceeds a step, or had capacity for any further row. */
+    if (is_whole || !is_full(&step, largest_bytes)) {
         list_deletion(deletions, part, &deletion, step.first);
         return;
     }

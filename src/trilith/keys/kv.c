@@ -324,7 +324,9 @@ int cli_delete_range(struct cli *cli)
     if (cli->format == CLI_FORMAT_RAW) {
         (void)printf("%llu\n", count);
     } else {
-        (void)printf("Deleted %llu key%s.\n", count, count == 1 ? "" : "s");
+        bool had_steps = count > 1 && json_is_false(json_object_get(root, "atomic"));
+        (void)printf("Deleted %llu key%s.%s\n", count, count == 1 ? "" : "s",
+                     had_steps ? " The deletion was not atomic." : "");
     }
     json_decref(root);
     return code;

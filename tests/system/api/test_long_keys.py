@@ -169,19 +169,20 @@ def test_the_api_and_backups_with_shards(new_cluster):
 
 
 def test_a_large_deletion_is_executed_once(cluster):
-    """Deletes keys whose lengths end the first step early, and repeats the request."""
-    node, keys = cluster.nodes[0], [b"d" * (KEY_BYTES - 4) + b"%04d" % i for i in range(1000)]
+    """Deletes keys whose lengths exceed one revision and end each step early, and repeats the
+    request."""
+    node, keys = cluster.nodes[0], [b"d" * (KEY_BYTES - 4) + b"%04d" % i for i in range(2700)]
     for at in range(0, len(keys), 100):
         put_together(cluster, keys[at : at + 100], "v" * 1000)
     flush(node, 1)
     with Watch(node, "prefix=d&previous") as watch:
         for _ in range(2):
             response = node.request("DELETE", "/v1/kv?prefix=d", None, {"Idempotency-Key": "d"})
-            assert response.json() == {"deleted": len(keys)}
+            assert response.json() == {"deleted": len(keys), "atomic": False}
         first = keys_of(watch.events())
         assert len(first) == (4 << 20) // (1000 + KEY_BYTES - 480)
-        assert first + keys_of(watch.events()) == keys
-    expect(0, "1000", cluster.nodes, "-o", "json", "history", "--prefix", "d")
+        assert first + keys_of(watch.events()) + keys_of(watch.events()) == keys
+    expect(0, "2700", cluster.nodes, "-o", "json", "history", "--prefix", "d")
 
 
 def test_only_long_keys_count_against_the_size_of_a_transaction(node):

@@ -78,7 +78,7 @@ def test_transactions_and_range_deletions_are_executed_once(cluster):
     assert error_of(write(b, "t", 1, path="/v1/txn", body=txn)) == STALE
 
     for sequence in (3, 3, 4):
-        assert write(c, "t", sequence, "DELETE", "/v1/kv?prefix=range/").json() == {"deleted": 1}
+        assert write(c, "t", sequence, "DELETE", "/v1/kv?prefix=range/").json()["deleted"] == 1
         a.put("range/a", "1")
 
 

@@ -174,7 +174,7 @@ def test_changes_arrive_once_through_kills_and_a_reshard(new_cluster, settings):
         assert 90 <= int(node.get("one").headers["Trilith-TTL"]) <= 100
         assert 90 <= next(node.rows("one"))["ttl"] <= 100
     assert Watch(node, "prefix=a&since=1").error == "bad_request"
-    assert write(cluster, "DELETE", "/v1/kv?prefix={") == {"deleted": 97 * TRANSACTION_KEYS}
+    assert write(cluster, "DELETE", "/v1/kv?prefix={")["deleted"] == 97 * TRANSACTION_KEYS
 
 
 # ---- the forms and limits of watches ----
@@ -482,9 +482,9 @@ class TestExpiry:
     def test_a_large_deletion_is_executed_once(self, cluster):
         node, once = cluster.nodes[0], {"Idempotency-Key": "once"}
         put_many(cluster, (f"r/{n}" for n in range(3000)))
-        assert node.request("DELETE", "/v1/kv?prefix=r/", headers=once).json() == {"deleted": 3000}
+        assert node.request("DELETE", "/v1/kv?prefix=r/", headers=once).json()["deleted"] == 3000
         put_many(cluster, ["r/new"])
-        assert node.request("DELETE", "/v1/kv?prefix=r/", headers=once).json() == {"deleted": 3000}
+        assert node.request("DELETE", "/v1/kv?prefix=r/", headers=once).json()["deleted"] == 3000
         assert count(node, "r/") == 1
 
     def test_a_restore_keeps_ttls_and_leases_but_no_history(self, cluster, new_cluster):

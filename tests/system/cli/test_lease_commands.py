@@ -115,9 +115,7 @@ def test_ranges_are_deleted(cluster):
         cluster.run("put", key, "v")
     cluster.run("del", "--start", "d/", "--end", "", code=2, message="must not be empty")
     assert cluster.run("del", "--prefix", "d/", "--start", "d/c") == "1"
-    assert (
-        cluster.json("del", "--prefix", "d/") == {"deleted": 2} and cluster.run("get", "d0") == "v"
-    )
+    assert cluster.json("del", "--prefix", "d/")["deleted"] == 2 and cluster.run("get", "d0") == "v"
     assert cluster.run("del", "--prefix", "", "--all") == "1"
 
 
