@@ -20,6 +20,7 @@
 #define FORMATS_REDO 8u /* the first version with redo records and partial drains in the log */
 #define FORMATS_KEEPALIVES 8u /* the first version that sends keepalives to its peers */
 #define FORMATS_AUTHORS 9u    /* the first version whose commands have a format, author and clock */
+#define FORMATS_LONG_PARTS 9u /* the first version with compound transactions across tablets */
 
 /* The version that a peer must know, because an upgrade must not skip a version. */
 #define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)
