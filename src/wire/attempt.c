@@ -51,6 +51,29 @@ int attempt_id_compare(struct attempt_id a, struct attempt_id b)
 
 /* ---- steps ---- */
 
+struct bytes verdict_positions_encode(const uint16_t *positions, uint32_t count, uint8_t *space)
+{
+    bool is_wide = false;
+    for (uint32_t i = 0; i < count; i++) is_wide |= positions[i] > UINT8_MAX;
+
+    for (size_t i = 0; i < count; i++) {
+        if (is_wide) {
+            put_u16(space + i * sizeof(uint16_t), positions[i]);
+        } else {
+            space[i] = (uint8_t)positions[i];
+        }
+    }
+    return bytes_make(space, is_wide ? count * sizeof(uint16_t) : count);
+}
+
+uint32_t verdict_position(const struct verdict *verdict, uint32_t ops_count, uint32_t index)
+{
+    TL_ASSERT(index < ops_count);
+    if (verdict->positions.count == ops_count) return verdict->positions.data[index];
+    TL_ASSERT(verdict->positions.count == ops_count * sizeof(uint16_t));
+    return get_u16(verdict->positions.data + index * sizeof(uint16_t));
+}
+
 static void write_verdict(struct buf *value, const struct verdict *verdict)
 {
     write_u8(value, (uint8_t)verdict->status);
@@ -82,12 +105,15 @@ static void read_verdict(struct reader *reader, struct verdict *out_verdict)
     if (has_results > 1) reader->failed = true;
 }
 
-static bool verdict_is_valid(const struct verdict *verdict, uint32_t ops_count)
+static bool verdict_is_valid(const struct verdict *verdict, uint32_t ops_count, uint8_t format)
 {
+    bool has_positions =
+        verdict->positions.count == ops_count ||
+        (format >= FORMATS_LONG_PARTS && verdict->positions.count == ops_count * sizeof(uint16_t));
     return is_branch_status(verdict->status) && (verdict->writers & ~TABLETS_ALL) == 0 &&
            verdict->effect_bytes <= TXN_EFFECT_BYTES_MAX &&
            verdict->results.count <= (verdict->has_results ? RECORD_RESULTS_BYTES_MAX : 0) &&
-           txn_results_are_valid(verdict->results) && verdict->positions.count == ops_count;
+           txn_results_are_valid(verdict->results) && has_positions;
 }
 
 struct buf *attempt_step_encode(enum command_type type, const struct attempt_step *step)
@@ -150,14 +176,15 @@ struct attempt_step attempt_step_of(const struct command *command)
     return step;
 }
 
-/* Decodes a part. Returns NULL if it is malformed, or has a feature that /v1/txn lacks or that
- * needs a single tablet. */
-static struct txn *decode_part(struct bytes source)
+/* Decodes a part. Returns NULL if it is malformed, has a feature that needs a single group, or has
+ * longer lists than the format of its command allows. */
+static struct txn *decode_part(struct bytes source, uint8_t format)
 {
     struct txn *part;
     if (source.count > TXN_BYTES_MAX || txn_decode(source, &part) != TL_OK) return NULL;
     const struct txn_traits traits = txn_traits(part);
-    if (!traits.is_extended && !traits.has_leases) return part;
+    uint32_t list_max = format >= FORMATS_LONG_PARTS ? TXN_COMPOUND_LIST_MAX : TXN_LIST_MAX;
+    if (!traits.needs_one_group && traits.list_max <= list_max) return part;
     txn_destroy(part);
     return NULL;
 }
@@ -170,12 +197,12 @@ static bool step_is_valid(const struct command *command)
     if (command->type == COMMAND_FINISH)
         return command->is_timed == (step.outcome != ATTEMPT_ABORTED);
 
-    struct txn *part = decode_part(step.part);
+    struct txn *part = decode_part(step.part, command->format);
     bool is_valid = part != NULL;
     if (is_valid && command->type == COMMAND_DECIDE) {
-        is_valid = command->is_timed == txn_traits(part).is_timed &&
-                   verdict_is_valid(&step.verdicts[TXN_THEN], part->ops_count[TXN_THEN]) &&
-                   verdict_is_valid(&step.verdicts[TXN_ELSE], part->ops_count[TXN_ELSE]);
+        is_valid = command->is_timed == txn_traits(part).is_timed;
+        for (uint32_t i = 0; i < TXN_BRANCHES_COUNT; i++)
+            is_valid &= verdict_is_valid(&step.verdicts[i], part->ops_count[i], command->format);
     }
     txn_destroy(part);
     return is_valid;
@@ -260,7 +287,7 @@ static bool item_is_valid(const struct attempt_item *item)
         return item->format == 0 && item->part.count == 0 && item->branch <= TXN_ELSE &&
                item->writers != 0 && (item->writers & ~TABLETS_ALL) == 0;
     }
-    struct txn *part = decode_part(item->part);
+    struct txn *part = decode_part(item->part, item->format);
     bool is_valid = part != NULL && item->home >= 1 && item->home <= TABLETS_COUNT;
     txn_destroy(part);
     return is_valid;

@@ -287,22 +287,43 @@ static size_t value_bytes_of(const struct txn_op *op)
     return op->type == COMMAND_TXN ? txn_bytes(op->nested) : op->value.count;
 }
 
+static size_t condition_bytes(const struct txn_condition *condition)
+{
+    return CONDITION_HEAD_BYTES + condition->key.count + condition->value.count +
+           (condition->is_range ? sizeof(uint16_t) + condition->end.count : 0);
+}
+
+static size_t op_bytes(const struct txn_op *op)
+{
+    return OP_HEAD_BYTES + op->key.count + op->content_type.count + value_bytes_of(op) +
+           (is_timed(op) ? sizeof(uint64_t) : 0);
+}
+
 static size_t txn_bytes(const struct txn *txn)
 {
     size_t total = HEAD_BYTES;
-    for (uint32_t i = 0; i < txn->conditions_count; i++) {
-        const struct txn_condition *condition = &txn->conditions[i];
-        total += CONDITION_HEAD_BYTES + condition->key.count + condition->value.count;
-        if (condition->is_range) total += sizeof(uint16_t) + condition->end.count;
-    }
+    for (uint32_t i = 0; i < txn->conditions_count; i++)
+        total += condition_bytes(&txn->conditions[i]);
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
-        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
-            const struct txn_op *op = &txn->ops[branch][i];
-            total += OP_HEAD_BYTES + op->key.count + op->content_type.count + value_bytes_of(op);
-            if (is_timed(op)) total += sizeof(uint64_t);
-        }
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++)
+            total += op_bytes(&txn->ops[branch][i]);
     }
     return total;
+}
+
+size_t txn_largest_part_bytes(const struct txn *txn)
+{
+    size_t sums[1 + TABLETS_COUNT] = {0};
+    for (uint32_t i = 0; i < txn->conditions_count; i++)
+        sums[tablet_of_key(txn->conditions[i].key)] += condition_bytes(&txn->conditions[i]);
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++)
+            sums[tablet_of_key(txn->ops[branch][i].key)] += op_bytes(&txn->ops[branch][i]);
+    }
+
+    size_t largest = 0;
+    for (size_t i = 0; i < TL_COUNT_OF(sums); i++) largest = TL_MAX(largest, sums[i]);
+    return HEAD_BYTES + largest;
 }
 
 static void encode_condition(const struct txn_condition *condition, struct buf *buf)
@@ -525,6 +546,7 @@ struct txn_traits txn_traits(const struct txn *txn)
 {
     struct txn_traits traits = {.is_timed = false};
     traits.steps_max = add_traits(txn, &traits);
+    traits.needs_one_group = traits.is_extended || traits.has_ranges || traits.has_leases;
     traits.is_extended |= traits.is_compound;
     return traits;
 }

@@ -20,8 +20,8 @@
 #define ATTEMPT_START_LIMIT (UINT64_C(1) << 62)
 #define FORGET_IDS_MAX 256u
 
-/* Returns the set of the tablets with keys of a transaction that is not extended; bit n is tablet
- * n. */
+/* Returns the set of the tablets with keys of a transaction that has no ranges and no nested
+ * transactions; bit n is tablet n. */
 uint32_t txn_tablets(const struct txn *txn);
 
 /* The unique id of an attempt. */
@@ -55,8 +55,17 @@ struct verdict {
      * False if these exceed RECORD_RESULTS_BYTES_MAX. */
     bool has_results;
     struct bytes results;
-    struct bytes positions; /* a byte for each operation of the home: its position in the branch */
+    /* The position in the branch of each operation of the home: all as u8, or all as u16. The
+     * width follows from the length, because a leader may raise the command's format. */
+    struct bytes positions;
 };
+
+/* Encodes the `positions` of a verdict, with two bytes each only if one of them needs that. `space`
+ * must have 2 * count bytes. */
+struct bytes verdict_positions_encode(const uint16_t *positions, uint32_t count, uint8_t *space);
+/* Returns the position in the branch of the operation `index` among the home's ops_count
+ * operations. */
+uint32_t verdict_position(const struct verdict *verdict, uint32_t ops_count, uint32_t index);
 
 /* The value of a COMMAND_PREPARE, COMMAND_DECIDE, COMMAND_FINISH or COMMAND_RESOLVE. */
 struct attempt_step {
@@ -66,12 +75,13 @@ struct attempt_step {
     enum attempt_outcome outcome; /* FINISH */
     bool conditions_hold;         /* DECIDE: true if the conditions of all participants hold */
     struct verdict verdicts[TXN_BRANCHES_COUNT]; /* DECIDE */
-    struct bytes part; /* PREPARE, DECIDE: txn_encode() of a transaction without leases */
+    struct bytes part; /* PREPARE, DECIDE: an encoded transaction without needs_one_group */
 };
 
 /* Returns the value of a command of this type in a new buf. */
 struct buf *attempt_step_encode(enum command_type type, const struct attempt_step *step);
-/* Returns whether the value of a command of CMD_CLASS_ATTEMPT is valid. */
+/* Returns whether the value of a command of CMD_CLASS_ATTEMPT is valid. Lists of more than
+ * TXN_LIST_MAX elements and positions of two bytes need a `format` of FORMATS_LONG_PARTS. */
 bool attempt_command_is_valid(const struct command *command);
 /* Returns the step of a command that command_decode() has accepted. */
 struct attempt_step attempt_step_of(const struct command *command);

@@ -5,8 +5,8 @@
  * Thread:     pure.
  * Ownership:  decoded transactions and results borrow keys and values from the source.
  * Limits:     TXN_LIST_MAX conditions, and operations in either branch, or TXN_COMPOUND_LIST_MAX
- *             in a compound command; TXN_BYTES_MAX encoded, or TXN_EXTENDED_BYTES_MAX in an
- *             extended command.
+ *             in a compound command and in a part of format 9; TXN_BYTES_MAX encoded, or
+ *             TXN_EXTENDED_BYTES_MAX in an extended command.
  */
 
 #ifndef TL_TXN_H
@@ -120,6 +120,8 @@ struct txn_traits {
     bool has_leases;
     bool is_extended;
     bool is_compound;
+    /* True if it has a lease, or is extended for another reason than the lengths of its lists. */
+    bool needs_one_group;
     bool may_write;    /* true if an operation is not a get */
     bool may_grow;     /* true if an operation writes a value */
     bool has_ranges;   /* true if a condition or an operation has a range */
@@ -135,6 +137,9 @@ struct txn_traits txn_traits(const struct txn *txn);
 /* Encodes the transaction into a new buf. Lengths must be in range, and txn_check() must accept
  * it. Returns NULL if the encoding is larger than TXN_EXTENDED_BYTES_MAX. */
 struct buf *txn_encode(const struct txn *txn);
+/* Returns the encoded size of the largest part (attempt.h) of a transaction without
+ * needs_one_group. */
+size_t txn_largest_part_bytes(const struct txn *txn);
 
 /* Decodes a transaction from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. After TL_OK the
  * caller calls txn_destroy(). */

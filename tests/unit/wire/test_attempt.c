@@ -1,6 +1,7 @@
 /* Tests of the encodings of the commands, votes and stored items of cross-tablet transactions. */
 
 #include "tests/lib/unit.h"
+#include "trilith/wire/formats.h"
 #include "wire_samples.h"
 
 static bool accepts_command(struct bytes payload)
@@ -64,6 +65,82 @@ Test(attempt, a_prepare_needs_a_home_and_a_plain_part)
         accepts_step(prepare, (struct attempt_step){.home = 2, .part = buf_bytes(compound)}));
     buf_release(plain);
     buf_release(compound);
+}
+
+Test(attempt, positions_have_two_bytes_only_if_one_needs_them)
+{
+    uint8_t space[4];
+    for (uint16_t last = UINT8_MAX; last <= UINT8_MAX + 1; last++) {
+        const struct verdict verdict = {
+            .positions = verdict_positions_encode((uint16_t[]){7, last}, 2, space)};
+        cr_assert_eq(verdict.positions.count, last == UINT8_MAX ? 2 : 4);
+        cr_assert_eq(verdict_position(&verdict, 2, 0), 7);
+        cr_assert_eq(verdict_position(&verdict, 2, 1), last);
+    }
+}
+
+Test(attempt, positions_of_two_bytes_need_format_9)
+{
+    struct buf *payload = sample_decide();
+    struct command command;
+    cr_assert_eq(command_decode(buf_bytes(payload), &command), TL_OK);
+    struct attempt_step step = attempt_step_of(&command);
+    for (size_t width = 0; width <= 3; width++) {
+        step.verdicts[TXN_THEN].positions = bytes_make("\1\1\1", width);
+        command.format = 0;
+        cr_assert_eq(accepts_step(command, step), width == 1);
+        command.format = FORMATS_LONG_PARTS;
+        cr_assert_eq(accepts_step(command, step), width == 1 || width == 2);
+    }
+    buf_release(payload);
+}
+
+/* Returns whether a PREPARE and an intent with the part are valid, which must agree. */
+static bool accepts_part(struct bytes part, uint8_t format)
+{
+    bool is_valid = accepts_step((struct command){.type = COMMAND_PREPARE, .format = format},
+                                 (struct attempt_step){.home = 2, .part = part});
+    struct attempt_item item = {.kind = ENV_KEY_INTENT, .home = 2, .format = format, .part = part};
+    struct buf *value = buf_create(attempt_item_bytes(&item));
+    attempt_item_encode(&item, value->data);
+    value->count = (uint32_t)attempt_item_bytes(&item);
+    uint8_t space[ATTEMPT_KEY_BYTES];
+    struct bytes key = attempt_key_make(item.kind, item.id, space);
+    cr_assert_eq(attempt_item_decode(key, buf_bytes(value), &item) == TL_OK, is_valid);
+    buf_release(value);
+    return is_valid;
+}
+
+Test(attempt, a_part_with_a_long_list_needs_format_9)
+{
+    static struct txn_op gets[TXN_COMPOUND_LIST_MAX];
+    for (size_t i = 0; i < TL_COUNT_OF(gets); i++)
+        gets[i] = (struct txn_op){.type = COMMAND_GET, .key = bytes_of("k")};
+
+    const uint32_t counts[] = {TXN_LIST_MAX, TXN_LIST_MAX + 1, TXN_COMPOUND_LIST_MAX};
+    for (size_t i = 0; i < TL_COUNT_OF(counts); i++) {
+        struct buf *part =
+            txn_encode(&(struct txn){.ops_count[TXN_ELSE] = counts[i], .ops[TXN_ELSE] = gets});
+        cr_assert_eq(accepts_part(buf_bytes(part), 0), counts[i] == TXN_LIST_MAX);
+        cr_assert(accepts_part(buf_bytes(part), FORMATS_LONG_PARTS));
+        buf_release(part);
+    }
+}
+
+Test(attempt, no_format_allows_a_part_that_needs_one_group)
+{
+    struct txn_condition range = {.type = TXN_IF_VERSION, .key = bytes_of("a"), .is_range = true};
+    struct txn_op ops[] = {{.type = COMMAND_PUT, .key = bytes_of("a"), .lease = 1},
+                           {.type = COMMAND_PUT, .key = bytes_of("a"), .keeps_expiry = true}};
+    struct buf *parts[] = {txn_encode(&(struct txn){.conditions_count = 1, .conditions = &range}),
+                           txn_encode(&(struct txn){.ops_count = {1, 0}, .ops = {&ops[0], NULL}}),
+                           txn_encode(&(struct txn){.ops_count = {1, 0}, .ops = {&ops[1], NULL}}),
+                           sample_compound_txn()};
+    for (size_t i = 0; i < TL_COUNT_OF(parts); i++) {
+        cr_assert_not(accepts_part(buf_bytes(parts[i]), 0), "part %zu", i);
+        cr_assert_not(accepts_part(buf_bytes(parts[i]), FORMATS_LONG_PARTS), "part %zu", i);
+        buf_release(parts[i]);
+    }
 }
 
 Test(attempt, exactly_the_committing_finishes_are_timed)
