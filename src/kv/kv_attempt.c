@@ -338,8 +338,10 @@ static enum tl_err run_branch(struct kv_apply *apply, const struct command *comm
 
     /* Report the failure that comes first in the client's transaction. For that, the position
      * within the home's part is converted to a position within the whole branch. */
-    if (result->status != KV_TXN)
-        result->failed_position = verdict->positions.data[result->failed_position];
+    if (result->status != KV_TXN) {
+        result->failed_position =
+            verdict_position(verdict, run.ops_count, (uint32_t)result->failed_position);
+    }
     if (run.is_dry && (result->status == KV_TXN || verdict->position < result->failed_position)) {
         result->status = verdict->status;
         result->failed_position = verdict->position;

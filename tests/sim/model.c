@@ -979,7 +979,8 @@ static struct kv_result run_decide(struct model *model, const struct command *co
     struct kv_result result = try_path(model, *command, path, index,
                                        verdict->status == KV_TXN ? verdict->effect_bytes : 0);
     if (result.status != KV_TXN)
-        result.failed_position = verdict->positions.data[result.failed_position];
+        result.failed_position =
+            verdict_position(verdict, part->ops_count[branch], (uint32_t)result.failed_position);
     if (verdict->status != KV_TXN &&
         (result.status == KV_TXN || verdict->position < result.failed_position))
         result =
