@@ -27,6 +27,8 @@
 
 #include <stdlib.h>
 
+#include "trilith/wire/formats.h"
+
 #define CLEANUP_NS 1000000000ull /* the timeout of a command for which no client waits */
 /* The least time for a command that ends locks, even if the request's deadline is nearer. */
 #define OVERTIME_NS 100000000ull
@@ -57,7 +59,7 @@ struct coordinator {
     struct command command;     /* borrows from `entry`, as `txn` does */
     struct txn *txn;
     uint16_t tenant;
-    uint8_t owners[TXN_BRANCHES_COUNT][TXN_LIST_MAX]; /* the index of each operation's part */
+    uint8_t *owners[TXN_BRANCHES_COUNT];  /* the index of each operation's part; one allocation */
     uint32_t writers[TXN_BRANCHES_COUNT]; /* the participants that write in each branch */
     bool is_ordered; /* true after a conflict: the attempt locks one tablet after the other */
     bool may_be_executed;
@@ -121,6 +123,7 @@ static void destroy(struct coordinator *coordinator)
     } else {
         node->attempts.recoveries_count--;
     }
+    free(coordinator->owners[TXN_THEN]);
     txn_destroy(coordinator->txn);
     buf_release(coordinator->entry);
     free(coordinator);
@@ -387,7 +390,7 @@ static void handle_prepared(struct part *part, enum tl_err err, const struct kv_
 /* The memory to which a verdict refers. */
 struct verdict_space {
     uint8_t results[RECORD_RESULTS_BYTES_MAX];
-    uint8_t positions[TXN_LIST_MAX];
+    uint8_t positions[TXN_COMPOUND_LIST_MAX * sizeof(uint16_t)];
 };
 
 static void add_failure(struct verdict *verdict, enum kv_status status, uint32_t position)
@@ -403,16 +406,17 @@ static struct verdict make_verdict(struct coordinator *coordinator, enum txn_bra
     struct verdict verdict = {.status = KV_TXN,
                               .writers = coordinator->writers[branch],
                               .has_results = coordinator->command.has_idempotency_key,
-                              .results.data = space->results,
-                              .positions.data = space->positions};
+                              .results.data = space->results};
 
+    uint16_t positions[TXN_COMPOUND_LIST_MAX];
+    uint32_t positions_count = 0;
     uint32_t counts[TABLETS_COUNT] = {0};
     uint32_t last = 0; /* the position of the participants' last operation */
     for (uint32_t i = 0; i < coordinator->txn->ops_count[branch]; i++) {
         uint32_t owner = coordinator->owners[branch][i];
         const struct vote *vote = &coordinator->parts[owner].votes[branch];
         if (owner + 1 == coordinator->parts_count) {
-            space->positions[verdict.positions.count++] = (uint8_t)i;
+            positions[positions_count++] = (uint16_t)i;
             continue;
         }
         if (vote->status != KV_TXN && vote->position == counts[owner])
@@ -420,6 +424,7 @@ static struct verdict make_verdict(struct coordinator *coordinator, enum txn_bra
         counts[owner]++;
         last = i;
     }
+    verdict.positions = verdict_positions_encode(positions, positions_count, space->positions);
 
     uint64_t effect_bytes = sum_effects(coordinator, branch);
     if (effect_bytes > TXN_EFFECT_BYTES_MAX) add_failure(&verdict, KV_TXN_TOO_LARGE, last);
@@ -443,6 +448,7 @@ static void send_decide(struct coordinator *coordinator)
     struct command command = coordinator->command;
     command.type = COMMAND_DECIDE;
     command.is_timed = home->is_timed;
+    command.is_extended = command.is_compound = false; /* only a COMMAND_TXN has these flags */
     coordinator->stage = STAGE_DECIDING;
     send_step(
         home, command,
@@ -634,9 +640,14 @@ static uint8_t owner_of(uint32_t tablets, struct bytes key)
 static void split(struct coordinator *coordinator, uint32_t tablets)
 {
     const struct txn *txn = coordinator->txn;
-    uint8_t condition_owners[TXN_LIST_MAX];
+    uint8_t condition_owners[TXN_COMPOUND_LIST_MAX];
     for (uint32_t i = 0; i < txn->conditions_count; i++)
         condition_owners[i] = owner_of(tablets, txn->conditions[i].key);
+
+    uint8_t *owners = malloc(TL_MAX(txn->ops_count[TXN_THEN] + txn->ops_count[TXN_ELSE], 1u));
+    TL_ASSERT(owners != NULL);
+    coordinator->owners[TXN_THEN] = owners;
+    coordinator->owners[TXN_ELSE] = owners + txn->ops_count[TXN_THEN];
 
     /* The home is not among the writers: its DECIDE makes its writes, and it gets no FINISH. */
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
@@ -666,6 +677,7 @@ static void split(struct coordinator *coordinator, uint32_t tablets)
             own->ops_count[branch] = part->ops_count[branch];
         }
         part->encoded = txn_encode(own);
+        TL_ASSERT(part->encoded->count <= TXN_BYTES_MAX);
         part->is_timed = txn_traits(own).is_timed;
     }
     txn_destroy(own);
@@ -690,10 +702,11 @@ enum tl_err node_coordinate(struct node *node, struct node_write *request)
 {
     struct command command;
     enum tl_err err = command_decode(entry_payload(request->entry), &command);
-    TL_ASSERT(err == TL_OK && command.type == COMMAND_TXN && !command.is_extended);
+    TL_ASSERT(err == TL_OK && command.type == COMMAND_TXN);
+    TL_ASSERT(!command.is_compound || command.format >= FORMATS_LONG_PARTS);
     struct txn *txn = txn_of_command(&command);
     uint32_t tablets = txn_tablets(txn);
-    TL_ASSERT(__builtin_popcount(tablets) > 1 && !txn_traits(txn).has_leases);
+    TL_ASSERT(__builtin_popcount(tablets) > 1 && !txn_traits(txn).needs_one_group);
 
     err = admit(node, request, tablets);
     if (err != TL_OK) {
