@@ -57,6 +57,8 @@
 /* A body may exceed the largest value by this much. A value may have JSON escapes, and a client
  * with a slightly too large value should get a response instead of a closed connection. */
 #define HTTP_BODY_OVERHEAD_BYTES (64u * 1024u)
+/* The limit of the JSON of a transaction, which leaves space for base64 and escapes. */
+#define HTTP_TXN_BODY_BYTES_MAX (2u * TXN_EXTENDED_BYTES_MAX)
 
 enum http_family {
     FAMILY_KV,
@@ -239,7 +241,7 @@ struct http_server {
     struct http2 *http2; /* owned; protocol/http2.h */
     uint16_t port;
     char listening[LISTEN_TEXT_BYTES]; /* the bound addresses, for the log */
-    size_t body_bytes_max;             /* the maximum request body, for all APIs except /kvs */
+    size_t body_bytes_max;             /* the maximum request body with a single value */
     uint64_t opened_ns;
     uint64_t process_start_ms;     /* the Unix time at which the process began; 0 if unknown */
     uint32_t main_listeners_count; /* the first listeners; the others belong to the metrics port */

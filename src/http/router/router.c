@@ -141,10 +141,11 @@ static size_t body_bytes_max(const struct http_server *server, enum http_family 
 {
     switch (family) {
     case FAMILY_KV:
-    case FAMILY_TXN:
     case FAMILY_KEYS:
     case FAMILY_KEY_VALUE_STORE:
         return server->body_bytes_max;
+    case FAMILY_TXN:
+        return HTTP_TXN_BODY_BYTES_MAX + HTTP_BODY_OVERHEAD_BYTES;
     case FAMILY_KVS:
         return KVS_BODY_BYTES_MAX;
     case FAMILY_ETCD:

@@ -215,10 +215,18 @@ struct failure {
     X(REFUSAL_PEER_PORT, 400, "bad_request",                                                       \
       "the default peer port, PORT + 10000, is above 65535; use HOST:PORT/PEERPORT")               \
     X(REFUSAL_VALUE_LARGE, 413, "value_too_large", "the value is larger than --max-value-size")    \
-    X(REFUSAL_BODY_LARGE, 413, "body_too_large", "the body is too large for this resource")        \
+    X(REFUSAL_BODY_LARGE, 413, "body_too_large",                                                   \
+      "the body is too large for this resource; the limit is --max-value-size for a value, and "   \
+      "4 MiB for a transaction")                                                                   \
     X(REFUSAL_LIMIT, 400, "bad_request",                                                           \
       "limit must be 1 to 1000, and cannot be used with count_only")                               \
-    X(REFUSAL_TXN_LARGE, 413, "txn_too_large", "the transaction is larger than 1 MiB")             \
+    X(REFUSAL_TXN_LARGE, 413, "txn_too_large", "the JSON of the transaction is larger than 4 MiB") \
+    X(REFUSAL_TXN_CONTENT, 413, "txn_too_large",                                                   \
+      "the keys and values of the transaction take more than 2 MiB")                               \
+    X(REFUSAL_TXN_PART, 413, "txn_too_large",                                                      \
+      "the keys and values of a transaction across tablets take more than 1 MiB in one tablet")    \
+    X(REFUSAL_TXN_COMPARES, 413, "txn_too_large",                                                  \
+      "the conditions of the transaction compare more than 4 MiB")                                 \
     X(REFUSAL_TXN_CONDITION, 400, "bad_request",                                                   \
       "If-Match and If-None-Match do not apply to a transaction; put conditions in its body")      \
     X(REFUSAL_GROUP_BODY, 400, "bad_request",                                                      \

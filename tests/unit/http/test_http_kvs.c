@@ -236,7 +236,7 @@ Test(http_kvs, huge_numbers_of_fields_are_refused)
 Test(http_kvs, other_families_take_no_larger_bodies_for_it)
 {
     char *body = repeat("", "v", server->body_bytes_max + 1);
-    static const char *const targets[] = {"/v1/kv/k", "/keys/k", "/v1/txn"};
+    static const char *const targets[] = {"/v1/kv/k", "/keys/k"};
     for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {
         struct response *response = request("POST", targets[i], "", body);
         cr_assert_eq(response->status, 413, "%s", targets[i]);
