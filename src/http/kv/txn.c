@@ -1,10 +1,12 @@
 /* txn.c - POST /v1/txn: executes operations on several keys atomically. */
 
 #include "kv.h"
+#include "trilith/wire/formats.h"
 #include "txn_parse.h"
 
 #define RESPONSE_FIXED_BYTES 256u
 #define RESPONSE_RESULT_BYTES 128u
+#define LARGE_BODY_BYTES (1024u * 1024u) /* a larger body waits for a turn with a budget */
 
 /* A response that is being written as JSON: a small one in one turn, a large one in slices. */
 struct txn_response {
@@ -183,6 +185,14 @@ static void keep_results(struct exchange *exchange, const struct kv_result *resu
     exchange_pause(exchange, continue_response);
 }
 
+/* Returns whether the results and their keys are few enough to be encoded in one turn. */
+static bool is_small(const struct txn_response *response)
+{
+    size_t bytes = reader_left(&response->results);
+    for (uint32_t i = 0; i < response->ops_count; i++) bytes += response->ops[i].key.count;
+    return bytes <= HTTP_PIECE_BYTES;
+}
+
 static void begin_response(struct exchange *exchange, const struct kv_result *result)
 {
     bool has_succeeded = (result->flags & KV_RESULT_ELSE) == 0;
@@ -208,7 +218,7 @@ static void begin_response(struct exchange *exchange, const struct kv_result *re
                                                      response->ops_count * RESPONSE_RESULT_BYTES);
     add_outcome(&response->text, response);
     text_add_string(&response->text, "[");
-    if (result->results.count <= HTTP_PIECE_BYTES) {
+    if (is_small(response)) {
         continue_response(exchange);
     } else {
         keep_results(exchange, result);
@@ -220,6 +230,10 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     if (!exchange_expect_ok(exchange, err)) return;
     if (!kv_status_is_recorded(result->status)) {
         respond_failure(exchange, failure_of_outcome(result->status));
+        return;
+    }
+    if (result->status == KV_TXN_TOO_LARGE && result->failed_position == TXN_FAILED_IN_CONDITIONS) {
+        respond_refusal(exchange, REFUSAL_TXN_COMPARES);
         return;
     }
     if (result->status != KV_TXN) {
@@ -262,26 +276,76 @@ static const struct failure *check_expiries(const struct exchange *exchange, con
     return NULL;
 }
 
+/* Returns why the transaction is too large to span tablets, or NULL. */
+static const struct failure *check_parts(const struct exchange *exchange, const struct txn *txn,
+                                         const struct txn_traits *traits)
+{
+    if (txn_largest_part_bytes(txn) > TXN_BYTES_MAX) return failure_of_refusal(REFUSAL_TXN_PART);
+
+    /* Some of these transactions would fit into the entries of format 8, but a client could not
+     * predict which, because that depends on the tablets of its keys. */
+    if (traits->is_compound && node_formats(exchange->server->node) < FORMATS_LONG_PARTS)
+        return failure_of_refusal(REFUSAL_NOT_ENABLED);
+    return NULL;
+}
+
 static void start_write(struct exchange *exchange, const struct txn *txn)
 {
     struct txn_response *response = exchange_create_state(exchange, sizeof *response);
     response->txn = txn;
     raft_group group = group_of(exchange, txn);
+    const struct txn_traits traits = txn_traits(txn);
     const struct failure *failure = check_expiries(exchange, txn, group);
+    if (failure == NULL && group == GROUP_NONE) failure = check_parts(exchange, txn, &traits);
+    if (failure == NULL && traits.is_compound &&
+        !exchange_reserve_decoded(exchange, TXN_PARSE_LONG_LISTS_BYTES)) {
+        failure = failure_of_err(TL_ERR_FULL);
+    }
     if (failure != NULL) {
         respond_failure(exchange, failure);
         return;
     }
+
     struct buf *body = txn_encode(txn);
-    TL_ASSERT(body != NULL); /* never longer than the JSON it was parsed from */
-    const struct txn_traits traits = txn_traits(txn);
+    if (body == NULL) {
+        respond_refusal(exchange, REFUSAL_TXN_CONTENT);
+        return;
+    }
     struct command command = {.type = COMMAND_TXN,
                               .value = buf_bytes(body),
                               .is_timed = traits.is_timed,
-                              .is_extended = traits.is_extended};
+                              .is_extended = traits.is_extended || body->count > TXN_BYTES_MAX,
+                              .is_compound = traits.is_compound};
     if (group != GROUP_NONE) exchange_set_tablet(exchange, group, true);
     exchange_write_in(exchange, group, &command, on_written);
     buf_release(body);
+}
+
+static void execute(struct exchange *exchange)
+{
+    /* Decoding escapes and base64 makes copies of keys and values. */
+    struct bytes body = exchange->request.body;
+    if (!exchange_reserve_decoded(exchange, body.count)) {
+        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
+
+    struct failure refused;
+    const struct txn *txn =
+        txn_parse(exchange->pool, body, exchange->server->options.value_bytes_max, &refused);
+    if (txn == NULL) {
+        respond_failure(exchange, &refused);
+        return;
+    }
+
+    if (exchange_authorize_txn(exchange, txn)) start_write(exchange, txn);
+}
+
+/* Uses up the turn's budget, so that no turn parses two large bodies. */
+static void execute_large(struct exchange *exchange)
+{
+    exchange_use_turn(exchange, exchange->request.body.count);
+    execute(exchange);
 }
 
 void txn_serve(struct exchange *exchange)
@@ -299,25 +363,13 @@ void txn_serve(struct exchange *exchange)
         return;
     }
 
-    struct bytes body = exchange->request.body;
-    if (body.count > TXN_BYTES_MAX) {
+    size_t bytes = exchange->request.body.count;
+    if (bytes > HTTP_TXN_BODY_BYTES_MAX) {
         respond_refusal(exchange, REFUSAL_TXN_LARGE);
-        return;
+    } else if (bytes > LARGE_BODY_BYTES) {
+        exchange_use_turn(exchange, bytes); /* so that small responses keep their priority */
+        exchange_pause(exchange, execute_large);
+    } else {
+        execute(exchange);
     }
-
-    /* Decoding escapes and base64 makes copies of keys and values. */
-    if (!exchange_reserve_decoded(exchange, body.count)) {
-        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
-        return;
-    }
-
-    struct failure refused;
-    const struct txn *txn =
-        txn_parse(exchange->pool, body, exchange->server->options.value_bytes_max, &refused);
-    if (txn == NULL) {
-        respond_failure(exchange, &refused);
-        return;
-    }
-
-    if (exchange_authorize_txn(exchange, txn)) start_write(exchange, txn);
 }

@@ -1,7 +1,7 @@
 /* txn_parse.c - parses the JSON of a transaction.
  *
  * Each object is first read into a table of all known fields. Then its kind determines the required
- * and the optional ones. Because no tree is built, a body of one mebibyte takes only a few
+ * and the optional ones. Because no tree is built, each mebibyte of a body takes only a few
  * milliseconds of the loop.
  */
 
@@ -340,11 +340,24 @@ static bool parse_op(struct parse *parse, void *item)
 struct list {
     const char *name;
     bool is_present;
-    uint32_t *count;
-    uint8_t *items;
+    uint32_t count;
+    void *items;
     size_t item_bytes;
     bool (*parse_item)(struct parse *parse, void *item);
 };
+
+/* Returns the space for the list's next item. Most lists are short, so a list gets its full
+ * capacity only when it needs it. */
+static void *add_item(struct parse *parse, struct list *list)
+{
+    if (list->count == 0) {
+        list->items = h2o_mem_alloc_pool(parse->pool, TXN_LIST_MAX * list->item_bytes);
+    } else if (list->count == TXN_LIST_MAX) {
+        void *items = h2o_mem_alloc_pool(parse->pool, TXN_COMPOUND_LIST_MAX * list->item_bytes);
+        list->items = memcpy(items, list->items, list->count * list->item_bytes);
+    }
+    return (uint8_t *)list->items + list->count++ * list->item_bytes;
+}
 
 static bool parse_list(struct parse *parse, struct list *list)
 {
@@ -358,11 +371,10 @@ static bool parse_list(struct parse *parse, struct list *list)
     parse->position = 0;
     json_reader_enter(&parse->reader);
     while (json_reader_more(&parse->reader)) {
-        if (parse->position == TXN_LIST_MAX)
-            return refuse(parse, "the list has more than 128 elements");
-        if (!list->parse_item(parse, list->items + parse->position * list->item_bytes))
-            return false;
-        *list->count = ++parse->position;
+        if (list->count == TXN_COMPOUND_LIST_MAX)
+            return refuse(parse, "the list has more than 1024 elements");
+        if (!list->parse_item(parse, add_item(parse, list))) return false;
+        parse->position = list->count;
     }
     parse->list = NULL;
     return true;
@@ -410,22 +422,18 @@ const struct txn *txn_parse(h2o_mem_pool_t *pool, struct bytes body, uint32_t va
         return NULL;
     }
 
-    struct txn *txn = h2o_mem_alloc_pool(pool, sizeof *txn);
-    *txn = (struct txn){
-        .conditions = h2o_mem_alloc_pool(pool, TXN_LIST_MAX * sizeof txn->conditions[0]),
-        .ops = {h2o_mem_alloc_pool(pool, TXN_LIST_MAX * sizeof txn->ops[0][0]),
-                h2o_mem_alloc_pool(pool, TXN_LIST_MAX * sizeof txn->ops[0][0])},
-    };
     struct list lists[] = {
-        {"if", false, &txn->conditions_count, (uint8_t *)txn->conditions, sizeof txn->conditions[0],
-         parse_condition},
-        {"then", false, &txn->ops_count[TXN_THEN], (uint8_t *)txn->ops[TXN_THEN],
-         sizeof txn->ops[0][0], parse_op},
-        {"else", false, &txn->ops_count[TXN_ELSE], (uint8_t *)txn->ops[TXN_ELSE],
-         sizeof txn->ops[0][0], parse_op},
+        {.name = "if", .item_bytes = sizeof(struct txn_condition), .parse_item = parse_condition},
+        {.name = "then", .item_bytes = sizeof(struct txn_op), .parse_item = parse_op},
+        {.name = "else", .item_bytes = sizeof(struct txn_op), .parse_item = parse_op},
     };
-
     parse.reader = json_reader_make(body);
-    bool is_ok = parse_lists(&parse, lists, TL_COUNT_OF(lists)) && writes_once(&parse, txn);
-    return is_ok ? txn : NULL;
+    if (!parse_lists(&parse, lists, TL_COUNT_OF(lists))) return NULL;
+
+    struct txn *txn = h2o_mem_alloc_pool(pool, sizeof *txn);
+    *txn = (struct txn){.conditions_count = lists[0].count,
+                        .conditions = lists[0].items,
+                        .ops_count = {lists[1].count, lists[2].count},
+                        .ops = {lists[1].items, lists[2].items}};
+    return writes_once(&parse, txn) ? txn : NULL;
 }

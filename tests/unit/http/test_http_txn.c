@@ -10,6 +10,7 @@
 #include "src/http/protocol/protocol.h"
 #include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
+#include "trilith/wire/formats.h"
 #include "trilith/wire/txn.h"
 
 static struct txn *txn; /* the transaction that the fake node has received */
@@ -266,27 +267,95 @@ Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
                    "then[0]: content_type is application/json, but the value is not valid JSON");
 }
 
+/* Posts a transaction of `count` puts, whose keys are the prefix and a number. */
+static struct response *post_puts(const char *prefix, uint32_t count, size_t value_bytes)
+{
+    static char value[TEST_VALUE_BYTES_MAX];
+    memset(value, 'x', sizeof value);
+    buf_release(TL_TAKE(&results));
+    json_t *puts = json_array();
+    for (uint32_t i = 0; i < count; i++) {
+        json_t *put = json_pack("{s:s,s:o,s:s%}", "op", "put", "key",
+                                json_sprintf("%s%04u", prefix, i), "value", value, value_bytes);
+        cr_assert_eq(json_array_append_new(puts, put), 0);
+        add_result(&(struct txn_result){.status = KV_CREATED, .revision = 12, .version = 1});
+    }
+    json_t *root = json_pack("{s:o}", "then", puts);
+    char *body = json_dumps(root, JSON_COMPACT);
+    struct response *response = request("POST", "/v1/txn", "", body);
+    free(body);
+    json_decref(root);
+    return response;
+}
+
+static void assert_failure(struct response *response, int status, const char *text)
+{
+    cr_assert_eq(response->status, status);
+    cr_assert_not_null(strstr(body_of(response), text), "%s", body_of(response));
+}
+
 Test(http_txn, lists_have_their_limit)
 {
-    for (uint32_t count = TXN_LIST_MAX; count <= TXN_LIST_MAX + 1; count++) {
-        json_t *gets = json_array();
+    fake.formats = FORMATS_OLDEST;
+    const uint32_t counts[] = {TXN_LIST_MAX, TXN_LIST_MAX + 1, TXN_COMPOUND_LIST_MAX};
+    for (size_t i = 0; i < TL_COUNT_OF(counts); i++) {
+        cr_assert_eq(post_puts("k", counts[i], 1)->status, 200);
+        cr_assert_eq(fake.command.is_compound, counts[i] > TXN_LIST_MAX);
+        txn_destroy(TL_TAKE(&txn));
+        cr_assert_eq(txn_decode(fake.command.value, &txn), TL_OK);
+        cr_assert_eq(txn->ops_count[TXN_THEN], counts[i]);
+        cr_assert(bytes_equal(txn->ops[TXN_THEN][0].key, bytes_of("k0000")));
+    }
+    assert_failure(post_puts("k", TXN_COMPOUND_LIST_MAX + 1, 1), 400,
+                   "then[1024]: the list has more than 1024 elements");
+}
+
+Test(http_txn, the_keys_and_values_have_their_limit)
+{
+    /* The transaction has a header of 8 bytes, and each put one of 20 bytes and a key of 5. */
+    const size_t value_bytes = TXN_EXTENDED_BYTES_MAX / 512 - 25;
+    cr_assert_eq(post_puts("k", 512, value_bytes - 1)->status, 200);
+    assert_failure(post_puts("k", 512, value_bytes), 413, "more than 2 MiB");
+}
+
+Test(http_txn, across_tablets_each_tablet_has_a_limit)
+{
+    fake_shard();
+    for (uint32_t count = 250; count <= 260; count += 10) {
+        json_t *conditions = json_pack("[{s:s,s:b}]", "key", "{other}", "exists", true);
+        static char value[4096];
+        memset(value, 'x', sizeof value);
         for (uint32_t i = 0; i < count; i++) {
-            json_t *get = json_pack("{s:s,s:s}", "op", "get", "key", "k");
-            cr_assert_eq(json_array_append_new(gets, get), 0);
-            add_result(&(struct txn_result){.status = KV_NOT_FOUND});
+            json_t *condition = json_pack("{s:s,s:s%}", "key", "{t}", "value", value, sizeof value);
+            cr_assert_eq(json_array_append_new(conditions, condition), 0);
         }
-        json_t *root = json_pack("{s:o}", "then", gets);
+        json_t *root = json_pack("{s:o}", "if", conditions);
         char *body = json_dumps(root, JSON_COMPACT);
-        if (count == TXN_LIST_MAX) {
-            cr_assert_eq(post(body)->status, 200);
-            cr_assert_eq(txn->ops_count[TXN_THEN], TXN_LIST_MAX);
-        } else {
-            assert_refused(body, 400, "bad_request",
-                           "then[128]: the list has more than 128 elements");
-        }
+        assert_failure(post(body), count == 250 ? 200 : 413,
+                       count == 250 ? "succeeded" : "more than 1 MiB in one tablet");
         free(body);
         json_decref(root);
     }
+}
+
+Test(http_txn, only_long_lists_across_tablets_need_format_9)
+{
+    fake.formats = FORMATS_LONG_PARTS - 1;
+    fake_shard();
+    cr_assert_eq(post_puts("{t}", TXN_COMPOUND_LIST_MAX, 1)->status, 200);
+    cr_assert_eq(post_puts("k", TXN_LIST_MAX, 1)->status, 200);
+    assert_failure(post_puts("k", TXN_LIST_MAX + 1, 1), 503, "not_enabled");
+    fake.formats = FORMATS_LONG_PARTS;
+    cr_assert_eq(post_puts("k", TXN_LIST_MAX + 1, 1)->status, 200);
+}
+
+Test(http_txn, a_failure_in_the_conditions_names_no_operation)
+{
+    fake.result.status = KV_TXN_TOO_LARGE;
+    fake.result.failed_position = TXN_FAILED_IN_CONDITIONS;
+    struct response *response = post("{}");
+    assert_failure(response, 413, "compare more than 4 MiB");
+    cr_assert_null(strstr(body_of(response), "\"operation\""));
 }
 
 /* Posts a transaction that puts a value of `value_bytes`, with the body padded to `bytes` with
@@ -308,13 +377,15 @@ static struct response *post_large(size_t value_bytes, size_t bytes)
 Test(http_txn, sizes_have_their_limits)
 {
     add_result(&(struct txn_result){.status = KV_CREATED, .revision = 12, .version = 1});
-    cr_assert_eq(post_large(TEST_VALUE_BYTES_MAX, TXN_BYTES_MAX)->status, 200);
+    cr_assert_eq(post_large(TEST_VALUE_BYTES_MAX, HTTP_TXN_BODY_BYTES_MAX)->status, 200);
     struct response *response = post_large(TEST_VALUE_BYTES_MAX + 1, TXN_BYTES_MAX);
     cr_assert_eq(response->status, 413);
     cr_assert_not_null(strstr(body_of(response), "value_too_large"));
-    response = post_large(1, TXN_BYTES_MAX + 1);
+    response = post_large(1, HTTP_TXN_BODY_BYTES_MAX + 1);
     cr_assert_eq(response->status, 413);
     cr_assert_not_null(strstr(body_of(response), "txn_too_large"));
+    response = post_large(1, HTTP_TXN_BODY_BYTES_MAX + HTTP_BODY_OVERHEAD_BYTES + 1);
+    assert_failure(response, 413, "4 MiB for a transaction");
 }
 
 Test(http_txn, only_post_without_parameters_and_conditions)
