@@ -385,7 +385,8 @@ struct trilith_op {
     bool keeps_expiry;
 };
 
-/* Each array has at most 128 elements. A branch writes each key at most once. */
+/* Each array has at most 1,024 elements, and the whole at most 4 MiB as JSON. A branch writes each
+ * key at most once. */
 struct trilith_transaction {
     const struct trilith_condition *conditions;
     size_t conditions_count;

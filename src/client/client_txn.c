@@ -9,6 +9,8 @@
 #include "client_internal.h"
 #include "trilith/base/base64.h"
 
+#define JSON_BYTES_MAX (4u * 1024u * 1024u) /* the limit of the nodes */
+
 static bool has_failed_condition(const struct trilith_response *response)
 {
     /* Nodes send this member first, and parsing all results only for it would be most of the cost
@@ -29,6 +31,12 @@ enum trilith_status trilith_txn_json(struct trilith_client *client, const char *
                                      size_t json_bytes, const struct trilith_write_options *options,
                                      struct trilith_response *out_response)
 {
+    /* A node may close the connection during the upload, which would leave the outcome unknown. */
+    if (json_bytes > JSON_BYTES_MAX) {
+        return client_fail(out_response, TRILITH_USAGE,
+                           "the JSON of the transaction is larger than 4 MiB");
+    }
+
     const char *key = options != NULL ? options->idempotency_key : NULL;
     const struct trilith_header headers[] = {{"Content-Type", "application/json"},
                                              {key != NULL ? "Idempotency-Key" : NULL, key},

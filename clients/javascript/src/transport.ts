@@ -18,6 +18,7 @@ import { type Address, parseAddress, type Settings } from "./settings.js";
 
 const CALLS_MAX = 64; // Further calls wait, which bounds the number of connections and sessions.
 const BODY_BYTES_MAX = 2 * 1024 * 1024; // The largest --max-value-size.
+const TXN_BYTES_MAX = 4 * 1024 * 1024; // The limit of the JSON of a transaction.
 const ATTEMPT_MS = 2000;
 const ATTEMPT_MS_MIN = 1000; // The time that a healthy node may need, however short the timeout is.
 const SLOW_ATTEMPT_MS = 6000; // Longer than a node's default --request-timeout.
@@ -129,8 +130,9 @@ export class Transport {
   async call<T>(call: Call, decode: (response: Response) => T): Promise<T> {
     const { isWrite = false } = call;
     // A node would close the connection during the upload, which would leave the outcome unknown.
-    if (call.body && call.body.length > BODY_BYTES_MAX) {
-      throw new TrilithError("body_too_large", `the request has more than ${BODY_BYTES_MAX} bytes`);
+    const bytesMax = call.path === "/v1/txn" ? TXN_BYTES_MAX : BODY_BYTES_MAX;
+    if (call.body && call.body.length > bytesMax) {
+      throw new TrilithError("body_too_large", `the request has more than ${bytesMax} bytes`);
     }
     const attemptMs = this.#attemptMs(call);
     const retries = new Retries(isWrite, this.#timeoutMs, attemptMs, performance.now());

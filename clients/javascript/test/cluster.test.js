@@ -35,6 +35,19 @@ describe("a cluster", { concurrency: true }, () => {
     }
   });
 
+  test("a transaction has up to 1,024 conditions and operations", async (t) => {
+    const db = await open(t);
+    // These values need base64, so the request is larger than the largest value.
+    const value = Buffer.alloc(1800, 0xff);
+    const keys = Array.from({ length: 1024 }, (_, i) => `many/${i}`);
+    const puts = keys.map((key) => ({ op: "put", key, value }));
+    const { succeeded, results } = await db.txn({ if: keys.map((key) => ({ key, revision: 0 })), then: puts });
+    assert.deepEqual([succeeded, results.length, await db.get(keys[1023])], [true, 1024, value]);
+    await assert.rejects(db.txn({ then: [...puts, { op: "get", key: "many/0" }] }), /more than 1024 elements/);
+    const larger = puts.map((put) => ({ ...put, value: Buffer.alloc(3600, 0xff) }));
+    await assert.rejects(db.txn({ then: larger }), /more than 4194304 bytes/);
+  });
+
   test("64-bit numbers stay exact", async (t) => {
     const db = await open(t);
     assert.equal(await db.incr("number", 2n ** 63n - 1n), 2n ** 63n - 1n);

@@ -74,6 +74,18 @@ class Keys(Base):
             trilith.TrilithError, "body_too_large", self.db.put, "k", bytes(5 << 20)
         )
 
+    def test_large_transactions(self):
+        # These values need base64, so the request is larger than the largest value.
+        value = b"\xff" * 1800
+        keys = [b"many/%04d" % number for number in range(1024)]
+        puts = [txn.put(key, value) for key in keys]
+        self.assertEqual([result.key for result in self.db.txn(then=puts).results], keys)
+        self.assertTrue(self.stored() == dict.fromkeys(keys, value))
+        with self.assertRaisesRegex(trilith.TrilithError, "more than 1024 elements"):
+            self.db.txn(then=[*puts, txn.get("k")])
+        with self.assertRaisesRegex(trilith.TrilithError, f"more than {4 << 20} bytes"):
+            self.db.txn(then=[txn.put(key, value * 2) for key in keys])
+
     def test_conditions(self):
         self.assertRaises(trilith.ConditionFailed, self.db.put, "k", 1, if_exists=True)
         revision = self.db.put("k", 1, if_revision=0)

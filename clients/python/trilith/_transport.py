@@ -27,6 +27,7 @@ RECORD_SECONDS = 30.0  # the least real time for which a cluster keeps an idempo
 ATTEMPT_SECONDS = 3.0  # the silence that ends a first attempt, which doubles with each silent node
 _ATTEMPT_SECONDS_MIN = 1.0  # the time that a healthy node may need, however short the timeout is
 _REQUEST_BYTES_MAX = 2 << 20  # the largest --max-value-size
+_TXN_BYTES_MAX = 4 << 20  # the limit of the JSON of a transaction
 _LEADER_SECONDS = 2.0  # the silence that ends an attempt at a leader
 _RENEWAL_SECONDS_MIN = 0.5  # the least time for one attempt to renew
 _RETRY_SECONDS_MIN = 0.5  # the time that must be left for a retry
@@ -140,10 +141,9 @@ class Transport:
         timeout."""
         self.tasks.check_usable()
         # A node may close the connection during the upload, which would leave the outcome unknown.
-        if request.body and len(request.body) > _REQUEST_BYTES_MAX:
-            raise TrilithError(
-                "body_too_large", f"the request has more than {_REQUEST_BYTES_MAX} bytes"
-            )
+        bytes_max = _TXN_BYTES_MAX if request.target == "/v1/txn" else _REQUEST_BYTES_MAX
+        if request.body and len(request.body) > bytes_max:
+            raise TrilithError("body_too_large", f"the request has more than {bytes_max} bytes")
         deadline = now() + self.settings.timeout
         transport = self.bound()
         transport.check_cluster()

@@ -535,6 +535,21 @@ Test(client, failed_condition_is_returned_whatever_bytes_else_has_read, .timeout
                  TRILITH_CONDITION_FAILED);
 }
 
+Test(client, transaction_above_the_limit_is_not_sent, .timeout = 600)
+{
+    static char json[4 * 1024 * 1024 + 1];
+    struct server server = {.responses_count = 0};
+    pthread_t thread;
+    server_start(&server, &thread);
+    struct trilith_client *client = trilith_client_create(server.endpoint, 3000);
+    struct trilith_response response;
+    cr_assert_eq(trilith_txn_json(client, json, sizeof json, NULL, &response), TRILITH_USAGE);
+    cr_assert_not_null(strstr(response.message, "4 MiB"));
+    trilith_response_clear(&response);
+    trilith_client_destroy(client);
+    server_stop(&server, thread);
+}
+
 Test(client, refusal_in_plain_text_is_returned, .timeout = 600)
 {
     static struct server server = {
