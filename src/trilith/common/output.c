@@ -265,7 +265,8 @@ static bool read_file(FILE *file, const char *name, uint8_t **out_data, size_t *
     size_t count = fread(data, 1, INPUT_BYTES_MAX + 1, file);
     if (ferror(file) != 0 || count > INPUT_BYTES_MAX) {
         (void)fprintf(stderr, "trilith: %s: %s\n", name,
-                      ferror(file) != 0 ? strerror(errno) : "too large for a value");
+                      ferror(file) != 0 ? strerror(errno)
+                                        : "too large for a value or a transaction (over 4 MiB)");
         free(data);
         return false;
     }

@@ -51,8 +51,8 @@
 #include "trilith/client/client_pool.h"
 #include "trilith/wire/tablet.h"
 
-#define BATCH_ROWS_MAX 128u /* the most operations that a transaction may have */
-/* The JSON size limit of a batch, unless it has only one row. The server accepts 1 MiB. */
+#define BATCH_ROWS_MAX 128u /* the most operations that every version accepts in a transaction */
+/* The JSON size limit of a batch, unless it has only one row. Every version accepts 1 MiB. */
 #define BATCH_BYTES_MAX 1000000u
 #define TRIES_MAX 100u /* the retry limit for conflicts with other clients' writes */
 #define REQUESTS_MAX 4u

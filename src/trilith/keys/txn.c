@@ -42,8 +42,13 @@ static void print_table(const json_t *root)
     json_t *result;
     json_array_foreach(json_object_get(root, "results"), i, result)
     {
+        if (table.rows_count == CLI_TABLE_ROWS_MAX) {
+            cli_table_print(&table);
+            table.rows_count = 0; /* the next portion keeps the widths, and sets every cell */
+        }
+
         char text[CLI_TABLE_CELL_BYTES_MAX];
-        uint32_t row = (uint32_t)i + 1;
+        uint32_t row = table.rows_count;
         const char *op = cli_json_text(result, "op");
         cli_table_set_bytes(&table, row, 0, op, strlen(op));
         const json_t *revision = json_object_get(result, "revision");
