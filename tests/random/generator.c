@@ -287,8 +287,12 @@ static struct txn *make_txn(struct generator *gen, enum dialect dialect, uint32_
 static struct txn *fill_txn(struct generator *gen, struct command *command, enum dialect dialect)
 {
     command->is_extended = dialect == DIALECT_EXTENDED;
+    bool is_long_part = dialect == DIALECT_PART && gen->model->formats >= FORMATS_LONG_PARTS &&
+                        gen->burst.list_max > TXN_LIST_MAX;
+    if (is_long_part) command->format = FORMATS_LONG_PARTS;
     uint32_t list_max =
-        TL_MIN(gen->burst.list_max, command->is_extended ? TXN_COMPOUND_LIST_MAX : TXN_LIST_MAX);
+        TL_MIN(gen->burst.list_max,
+               command->is_extended || is_long_part ? TXN_COMPOUND_LIST_MAX : TXN_LIST_MAX);
     for (;; list_max /= 2) {
         gen->held_bytes = 0;
         struct txn *txn = list_max > 0 ? make_txn(gen, dialect, list_max, 1) : txn_create(0, 0, 0);
@@ -296,7 +300,7 @@ static struct txn *fill_txn(struct generator *gen, struct command *command, enum
         if (encoded != NULL) command->value = hold(gen, encoded);
         if (encoded != NULL && (command->is_extended || encoded->count <= TXN_BYTES_MAX)) {
             command->is_timed = txn_traits(txn).is_timed && command->type != COMMAND_PREPARE;
-            command->is_compound = txn_traits(txn).is_compound;
+            command->is_compound = command->is_extended && txn_traits(txn).is_compound;
             return txn;
         }
         txn_destroy(txn);
@@ -317,14 +321,15 @@ static struct attempt_id any_attempt(const struct generator *gen,
                                prng_next(&random_source)};
 }
 
-static struct verdict make_verdict(struct generator *gen, uint32_t ops_count)
+static struct verdict make_verdict(struct generator *gen, uint32_t ops_count, uint8_t format)
 {
+    uint32_t list_max = format >= FORMATS_LONG_PARTS ? TXN_COMPOUND_LIST_MAX : TXN_LIST_MAX;
     struct verdict verdict = {.status = KV_TXN, .has_results = !deviates(gen)};
     verdict.writers = deviates(gen) ? 0 : 2u << below(TABLETS_COUNT);
     if (deviates(gen)) verdict.effect_bytes = (uint32_t)any_number(0, TXN_EFFECT_BYTES_MAX);
     if (deviates(gen)) {
         verdict.status = (enum kv_status)ONE_OF(KV_NOT_INTEGER, KV_TOO_LARGE, KV_TXN_TOO_LARGE);
-        verdict.position = below(TXN_LIST_MAX);
+        verdict.position = below(list_max);
     }
 
     struct buf *results = buf_create(RECORD_RESULTS_BYTES_MAX);
@@ -333,10 +338,10 @@ static struct verdict make_verdict(struct generator *gen, uint32_t ops_count)
         txn_result_encode(&(struct txn_result){.status = KV_CREATED, .version = i}, results);
     verdict.results = hold(gen, results);
 
-    struct buf *positions = buf_create(ops_count);
-    for (uint32_t i = 0; i < ops_count; i++)
-        write_u8(positions, (uint8_t)(i * TXN_LIST_MAX / ops_count));
-    verdict.positions = hold(gen, positions);
+    uint16_t positions[TXN_COMPOUND_LIST_MAX];
+    for (uint32_t i = 0; i < ops_count; i++) positions[i] = (uint16_t)(i * list_max / ops_count);
+    uint8_t space[sizeof positions];
+    verdict.positions = hold(gen, buf_copy(verdict_positions_encode(positions, ops_count, space)));
     return verdict;
 }
 
@@ -361,7 +366,7 @@ static void fill_step(struct generator *gen, struct command *command)
         step.conditions_hold = !deviates(gen);
         command->fingerprint = hash_bytes(step.part);
         for (uint32_t i = 0; i < TXN_BRANCHES_COUNT; i++)
-            step.verdicts[i] = make_verdict(gen, part->ops_count[i]);
+            step.verdicts[i] = make_verdict(gen, part->ops_count[i], command->format);
     }
     command->value = hold(gen, attempt_step_encode(type, &step));
     txn_destroy(part);
