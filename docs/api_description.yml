@@ -546,7 +546,7 @@ paths:
         - $ref: '#/components/parameters/CausalToken'
       requestBody:
         required: true
-        description: At most 1 MiB
+        description: At most 4 MiB, with at most 2 MiB of keys and values
         content:
           application/json:
             schema:
@@ -555,15 +555,15 @@ paths:
               properties:
                 if:
                   type: array
-                  maxItems: 128
+                  maxItems: 1024
                   items: {$ref: '#/components/schemas/Condition'}
                 then:
                   type: array
-                  maxItems: 128
+                  maxItems: 1024
                   items: {$ref: '#/components/schemas/Operation'}
                 else:
                   type: array
-                  maxItems: 128
+                  maxItems: 1024
                   items: {$ref: '#/components/schemas/Operation'}
       responses:
         '200':
