@@ -448,6 +448,74 @@ enum trilith_status trilith_delete_range(struct trilith_client *client,
                                          const struct trilith_write_options *options,
                                          struct trilith_response *out_response);
 
+/* ---- lasting versions ----
+ *
+ * A cluster keeps the last versions of the keys under the prefixes that an administrator has chosen
+ * with `trilith versions keep`. All times are Unix times in microseconds. */
+
+enum trilith_change {
+    TRILITH_CHANGE_PUT,
+    TRILITH_CHANGE_DELETE,
+    TRILITH_CHANGE_EXPIRE,
+    /* A permanent key got a TTL or a lease, and kept its revision and its value. */
+    TRILITH_CHANGE_TOUCH,
+};
+
+struct trilith_version {
+    uint64_t revision;
+    uint64_t time_us;
+    enum trilith_change change;
+    const char *author;  /* the name of the token that made the change, or NULL */
+    size_t value_bytes;  /* 0 for a deletion or an expiry */
+    uint64_t attempt_us; /* the start of the version's transaction across tablets, or 0 */
+    bool has_expiry;     /* true if the key had a TTL or a lease */
+    bool is_purged;      /* true if the value can no longer be read */
+    /* True if the key was found in this state at time_us, and the change happened earlier. */
+    bool is_adopted;
+};
+
+/* The list of the kept versions of one key, which may be deleted by now. */
+struct trilith_version_index {
+    const char *key; /* followed by a NUL, which key_bytes does not count */
+    size_t key_bytes;
+    const struct trilith_version *versions; /* newest first */
+    size_t versions_count;                  /* at least 1 */
+    /* The time and the revision of the key's first version, which may no longer be kept. */
+    uint64_t first_us;
+    uint64_t first_revision;
+    uint64_t purged_us;    /* the time of the last purge, or 0 */
+    const char *purged_by; /* the author of the last purge, or NULL */
+};
+
+struct trilith_versions_page {
+    const struct trilith_version_index *indexes; /* in the order of their keys */
+    size_t indexes_count;
+    const char *next; /* the `after` argument for the next page; NULL on the last page */
+    size_t next_bytes;
+};
+
+/* Reads the index of one key, which trilith_versions_result() decodes as a page with one index.
+ * Returns TRILITH_NOT_FOUND if the key has no lasting versions. */
+enum trilith_status trilith_versions(struct trilith_client *client, const void *key,
+                                     size_t key_bytes, struct trilith_response *out_response);
+/* Reads one page of the indexes in a range. Each page is read at its own moment, and may be short
+ * or empty although more pages follow.
+ *
+ * after  `next` of the previous page, or NULL
+ * limit  1 to 1,000; 0 means 100 */
+enum trilith_status trilith_versions_scan(struct trilith_client *client,
+                                          const struct trilith_range *range, const void *after,
+                                          size_t after_bytes, uint32_t limit,
+                                          struct trilith_response *out_response);
+/* Decodes the response of trilith_versions() or trilith_versions_scan(). The page is valid until
+ * trilith_response_clear(). Returns NULL for any other response, or if memory is exhausted. */
+const struct trilith_versions_page *trilith_versions_result(struct trilith_response *response);
+/* Reads the value and the content type of the version with exactly this revision. Returns
+ * TRILITH_ERROR with the code "compacted" if that value is not kept. */
+enum trilith_status trilith_get_version(struct trilith_client *client, const void *key,
+                                        size_t key_bytes, uint64_t revision,
+                                        struct trilith_response *out_response);
+
 /* ---- watches ---- */
 
 /* One line of a watch. It is valid until the callback returns. */

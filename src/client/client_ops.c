@@ -362,6 +362,57 @@ enum trilith_status trilith_delete_range(struct trilith_client *client,
     return status;
 }
 
+/* ---- lasting versions ---- */
+
+/* Reads the index of a key. `suffix` is empty, or has further parameters after an ampersand. */
+static enum trilith_status read_versions(struct trilith_client *client, const void *key,
+                                         size_t key_bytes, const char *suffix,
+                                         struct trilith_response *out_response)
+{
+    if (key_bytes == 0) return client_fail(out_response, TRILITH_USAGE, "the key is empty");
+    char *path = malloc(SCAN_FIXED_BYTES + key_bytes * 3);
+    if (path == NULL) return client_fail(out_response, TRILITH_ERROR, "out of memory");
+    *add_text(add_key(path, "/v1/versions?key=", key, key_bytes), suffix) = '\0';
+
+    enum trilith_status status =
+        client_request_routed(client, client_tablet_of_key(key, key_bytes), "GET", path, NULL, 0,
+                              NULL, false, out_response);
+    free(path);
+    return status;
+}
+
+enum trilith_status trilith_versions(struct trilith_client *client, const void *key,
+                                     size_t key_bytes, struct trilith_response *out_response)
+{
+    return read_versions(client, key, key_bytes, "", out_response);
+}
+
+enum trilith_status trilith_get_version(struct trilith_client *client, const void *key,
+                                        size_t key_bytes, uint64_t revision,
+                                        struct trilith_response *out_response)
+{
+    char suffix[32];
+    (void)snprintf(suffix, sizeof suffix, "&revision=%llu", (unsigned long long)revision);
+    return read_versions(client, key, key_bytes, suffix, out_response);
+}
+
+enum trilith_status trilith_versions_scan(struct trilith_client *client,
+                                          const struct trilith_range *range, const void *after,
+                                          size_t after_bytes, uint32_t limit,
+                                          struct trilith_response *out_response)
+{
+    char *path = malloc(SCAN_FIXED_BYTES + (range_bytes(range) + after_bytes) * 3);
+    if (path == NULL) return client_fail(out_response, TRILITH_ERROR, "out of memory");
+    char *at = path + snprintf(path, SCAN_FIXED_BYTES, "/v1/versions?limit=%u",
+                               limit > 0 ? (unsigned)limit : 100u);
+    *add_key(add_range(at, range), "&after=", after, after_bytes) = '\0';
+
+    enum trilith_status status =
+        trilith_request(client, "GET", path, NULL, 0, NULL, false, out_response);
+    free(path);
+    return status;
+}
+
 /* ---- leases ---- */
 
 #define LEASE_PATH_BYTES 64u

@@ -1,4 +1,4 @@
-/* client_results.c - decodes the JSON responses of incr, scans and transactions into structs. */
+/* client_results.c - decodes the JSON responses of incr, scans, transactions and versions. */
 
 #include <jansson.h>
 #include <stdlib.h>
@@ -10,9 +10,10 @@
 /* The header of a decoded response, which is one allocation: this struct, an array of results, and
  * then the keys and values. The strings need no more space than they had in the JSON body. */
 struct trilith_decoded {
-    bool is_page;
+    enum { DECODED_PAGE, DECODED_TXN, DECODED_VERSIONS } kind;
     struct trilith_page page;
     struct trilith_txn_result txn;
+    struct trilith_versions_page versions;
 };
 
 struct decoder {
@@ -114,7 +115,7 @@ bool trilith_incr_result(const struct trilith_response *response, int64_t *out_v
 const struct trilith_page *trilith_scan_result(struct trilith_response *response)
 {
     if (response->decoded != NULL)
-        return response->decoded->is_page ? &response->decoded->page : NULL;
+        return response->decoded->kind == DECODED_PAGE ? &response->decoded->page : NULL;
 
     struct decoder decoder = {.root = parse_body(response)};
     const json_t *array = json_object_get(decoder.root, "items");
@@ -127,7 +128,7 @@ const struct trilith_page *trilith_scan_result(struct trilith_response *response
         for (size_t i = 0; i < count; i++) {
             decoder_read_item(&decoder, json_array_get(array, i), &items[i]);
         }
-        decoder.block->is_page = true;
+        decoder.block->kind = DECODED_PAGE;
         struct trilith_page *page = &decoder.block->page;
         *page = (struct trilith_page){
             .items = items, .items_count = count, .keys_count = number_of(decoder.root, "count")};
@@ -157,7 +158,7 @@ static void decoder_read_result(struct decoder *decoder, const json_t *object,
 const struct trilith_txn_result *trilith_txn_result(struct trilith_response *response)
 {
     if (response->decoded != NULL)
-        return response->decoded->is_page ? NULL : &response->decoded->txn;
+        return response->decoded->kind == DECODED_TXN ? &response->decoded->txn : NULL;
 
     struct decoder decoder = {.root = parse_body(response)};
     const json_t *array = json_object_get(decoder.root, "results");
@@ -171,6 +172,7 @@ const struct trilith_txn_result *trilith_txn_result(struct trilith_response *res
         for (size_t i = 0; i < count; i++) {
             decoder_read_result(&decoder, json_array_get(array, i), &results[i]);
         }
+        decoder.block->kind = DECODED_TXN;
         decoder.block->txn =
             (struct trilith_txn_result){.succeeded = json_is_true(succeeded),
                                         .revision = number_of(decoder.root, "revision"),
@@ -179,4 +181,98 @@ const struct trilith_txn_result *trilith_txn_result(struct trilith_response *res
     }
 
     return decoder_finish(&decoder, response) ? &response->decoded->txn : NULL;
+}
+
+/* ---- lasting versions ---- */
+
+static enum trilith_change decoder_read_change(struct decoder *decoder, const json_t *object)
+{
+    static const char *const names[] = {[TRILITH_CHANGE_PUT] = "put",
+                                        [TRILITH_CHANGE_DELETE] = "delete",
+                                        [TRILITH_CHANGE_EXPIRE] = "expire",
+                                        [TRILITH_CHANGE_TOUCH] = "touch"};
+    const char *name = json_string_value(json_object_get(object, "change"));
+    for (size_t i = 0; i < sizeof names / sizeof names[0] && name != NULL; i++) {
+        if (strcmp(name, names[i]) == 0) return (enum trilith_change)i;
+    }
+    decoder->is_malformed = true;
+    return TRILITH_CHANGE_PUT;
+}
+
+static struct trilith_version decoder_read_version(struct decoder *decoder, const json_t *object)
+{
+    size_t author_bytes;
+    return (struct trilith_version){
+        .revision = number_of(object, "revision"),
+        .time_us = number_of(object, "time_us"),
+        .change = decoder_read_change(decoder, object),
+        .author = decoder_read_string(decoder, object, "author", NULL, &author_bytes),
+        .value_bytes = (size_t)number_of(object, "bytes"),
+        .attempt_us = number_of(object, "attempt_us"),
+        .has_expiry = json_is_true(json_object_get(object, "expires")),
+        .is_purged = json_is_true(json_object_get(object, "purged")),
+        .is_adopted = json_is_true(json_object_get(object, "adopted")),
+    };
+}
+
+/* Decodes an index, and stores its versions in `versions`, which has capacity for them. */
+static void decoder_read_index(struct decoder *decoder, const json_t *object,
+                               struct trilith_version *versions,
+                               struct trilith_version_index *out_index)
+{
+    const json_t *array = json_object_get(object, "versions");
+    for (size_t i = 0; i < json_array_size(array); i++) {
+        versions[i] = decoder_read_version(decoder, json_array_get(array, i));
+    }
+
+    size_t author_bytes;
+    out_index->key =
+        decoder_read_string(decoder, object, "key", "key_encoding", &out_index->key_bytes);
+    out_index->versions = versions;
+    out_index->versions_count = json_array_size(array);
+    out_index->first_us = number_of(object, "first_us");
+    out_index->first_revision = number_of(object, "first_revision");
+    out_index->purged_us = number_of(object, "purged_us");
+    out_index->purged_by = decoder_read_string(decoder, object, "purged_by", NULL, &author_bytes);
+    if (out_index->key == NULL || out_index->versions_count == 0) decoder->is_malformed = true;
+}
+
+/* Decodes an array of indexes into the decoder's block. */
+static void decoder_read_indexes(struct decoder *decoder, const struct trilith_response *response,
+                                 const json_t *array)
+{
+    size_t count = json_array_size(array), versions_count = 0;
+    for (size_t i = 0; i < count; i++) {
+        versions_count += json_array_size(json_object_get(json_array_get(array, i), "versions"));
+    }
+    struct trilith_version_index *indexes =
+        decoder_allocate(decoder, response,
+                         count * sizeof *indexes + versions_count * sizeof(struct trilith_version));
+    if (indexes == NULL) return;
+
+    struct trilith_version *versions = (void *)(indexes + count);
+    for (size_t i = 0; i < count; i++) {
+        decoder_read_index(decoder, json_array_get(array, i), versions, &indexes[i]);
+        versions += indexes[i].versions_count;
+    }
+
+    decoder->block->kind = DECODED_VERSIONS;
+    struct trilith_versions_page *page = &decoder->block->versions;
+    *page = (struct trilith_versions_page){.indexes = indexes, .indexes_count = count};
+    page->next =
+        decoder_read_string(decoder, decoder->root, "next", "next_encoding", &page->next_bytes);
+}
+
+const struct trilith_versions_page *trilith_versions_result(struct trilith_response *response)
+{
+    if (response->decoded != NULL)
+        return response->decoded->kind == DECODED_VERSIONS ? &response->decoded->versions : NULL;
+
+    struct decoder decoder = {.root = parse_body(response)};
+    json_t *array = json_object_get(decoder.root, "versions") != NULL
+                        ? json_pack("[O]", decoder.root)
+                        : json_incref(json_object_get(decoder.root, "items"));
+    if (json_is_array(array)) decoder_read_indexes(&decoder, response, array);
+    json_decref(array);
+    return decoder_finish(&decoder, response) ? &response->decoded->versions : NULL;
 }
