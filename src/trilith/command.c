@@ -18,6 +18,7 @@
 #include "trilith/store/library.h"
 #include "trilith/wire/lease.h"
 #include "trilith/wire/schedule.h"
+#include "trilith/wire/versions.h"
 
 #define TIMEOUT_S_MAX 1000000 /* the timeout in milliseconds must fit into 32 bits */
 #define BENCH_KEYS_DEFAULT 10000u
@@ -53,6 +54,8 @@ const struct argp_option command_options[] = {
      0},
     {"at", OPTION_AT, "POSITION", 0,
      "read an earlier state, at a position that checkpoint, history or watch has printed", 0},
+    {"revision", OPTION_REVISION, "N", 0,
+     "the version with this revision, which history has printed", 0},
     {"type", OPTION_TYPE, "MEDIA-TYPE", 0, "the content type of the value", 0},
     {"by", OPTION_BY, "N", 0, "the amount to add (1)", 0},
     {"if-match", OPTION_IF_MATCH, "REVISION", 0,
@@ -90,7 +93,13 @@ const struct argp_option command_options[] = {
      "read each page of keys at its own moment, instead of one state", 0},
     {"leased", OPTION_LEASED, "skip|keep", 0,
      "leave out the keys that have a lease in etcd, or import them as permanent keys", 0},
-    {"count", OPTION_COUNT, NULL, 0, "print only the number of keys", 0},
+    {"count", OPTION_COUNT, "N", OPTION_ARG_OPTIONAL, "print only the number of keys", 0},
+    {"deleted-for", OPTION_DELETED_FOR, "TIME", 0,
+     "how long a deleted key keeps its versions (30d, or as the rule says so far)", 0},
+    {"versions", OPTION_VERSIONS, NULL, 0,
+     "read a past state of --prefix from the lasting versions, instead of the archive", 0},
+    {"skip-expiring", OPTION_SKIP_EXPIRING, NULL, 0,
+     "with --versions, leave out the keys that had a TTL or a lease, such as locks", 0},
     {"dir", OPTION_DIR, "DIR", 0, "read the data directory of a stopped node", 0},
     {"salvage", OPTION_SALVAGE, NULL, 0, "with --dir, save what is intact in a damaged directory",
      0},
@@ -384,6 +393,19 @@ static void set_stop(const struct value *value)
     }
 }
 
+/* Stores a value of --count. A single version would only be the present value. */
+static void set_versions_count(const struct value *value)
+{
+    struct cli_options *options = &value->command->options;
+    options->versions.count = (uint32_t)parse_number(value, 0, VERSIONS_COUNT_MAX);
+    options->versions.has_count = true;
+    if (options->versions.count != 1) return;
+    (void)command_refuse(value->command,
+                         "--count includes the present version, so it is 2 to %u, or 0 to remove "
+                         "the rule",
+                         VERSIONS_COUNT_MAX);
+}
+
 static void set_flag(struct cli_options *options, int key)
 {
     options->write.if_absent |= key == OPTION_IF_ABSENT;
@@ -398,6 +420,8 @@ static void set_flag(struct cli_options *options, int key)
     options->scan.keys_only |= key == OPTION_KEYS_ONLY;
     options->scan.independent_pages |= key == OPTION_INDEPENDENT_PAGES;
     options->ls.count |= key == OPTION_COUNT;
+    options->versions.is_exported |= key == OPTION_VERSIONS;
+    options->versions.skips_expiring |= key == OPTION_SKIP_EXPIRING;
     options->has_backup |= key == OPTION_BACKUP;
     options->schedule.is_log |= key == OPTION_LOG;
     options->sources.has_archive |= key == OPTION_ARCHIVE;
@@ -556,6 +580,9 @@ static bool set_period_option(struct cli *cli, int key, const struct value *valu
         cli->options->members.pause_s = parse_period(value, 0, PAUSE_S_MAX);
         cli->options->members.has_pause = true;
         return true;
+    case OPTION_DELETED_FOR:
+        cli->options->versions.deleted_for_s = parse_period(value, 1, DELETED_FOR_S_MAX);
+        return true;
     case OPTION_INTERVAL:
         cli->options->schedule.interval_s = parse_period(value, 1, SCHEDULE_INTERVAL_S_MAX);
         return true;
@@ -671,6 +698,12 @@ static void set_own_option(struct cli_command *command, int key, const struct va
     case OPTION_FROM:
         cli->options->log_from = (uint64_t)parse_number(value, 1, INT64_MAX);
         break;
+    case OPTION_REVISION:
+        cli->options->revision = (uint64_t)parse_number(value, 1, INT64_MAX);
+        break;
+    case OPTION_COUNT:
+        set_versions_count(value);
+        break;
     case OPTION_LIMIT:
         cli->options->limit = (uint64_t)parse_number(value, 1, INT64_MAX);
         break;
@@ -680,16 +713,28 @@ static void set_own_option(struct cli_command *command, int key, const struct va
     }
 }
 
-bool command_set_option(struct cli_command *command, int key, const char *text, size_t count)
+static const struct argp_option *find_option(int key)
 {
     const struct argp_option *option = command_options;
     while (option->name != NULL && option->key != key) option++;
     TL_ASSERT(option->name != NULL);
+    return option;
+}
+
+bool command_takes_value(const struct cli_command *command, int key)
+{
+    if (key != OPTION_COUNT) return find_option(key)->arg != NULL;
+    return command->cli->args_count > 0 && command->verb->run == cli_versions_keep;
+}
+
+bool command_set_option(struct cli_command *command, int key, const char *text, size_t count)
+{
+    const struct argp_option *option = find_option(key);
     const struct value value = {command, option->name, text};
     /* The user may expect that both values count, or have overlooked the first. */
     const option_set single = OPTIONS_POINT | OPTIONS_RANGE | BIT(OPTION_CLUSTER) |
                               BIT(OPTION_TIMELINE) | BIT(OPTION_IDENTITY) | BIT(OPTION_ETCD) |
-                              BIT(OPTION_SINCE);
+                              BIT(OPTION_SINCE) | BIT(OPTION_REVISION);
     if (key > OPTION_TIMEOUT && (command->given & single & BIT(key)) != 0)
         return command_refuse(command, "--%s is given twice", option->name);
     if (key > OPTION_TIMEOUT) command->given |= BIT(key);
@@ -748,6 +793,13 @@ static bool check_options(struct cli_command *command)
     if (cli->options->scan.at != NULL && cli->options->scan.independent_pages) {
         return command_refuse(command, "--at and --independent-pages exclude each other");
     }
+    if (cli->options->revision != 0 &&
+        (cli->options->scan.at != NULL || cli->options->consistency != NULL)) {
+        return command_refuse(command, "--revision excludes --at and --consistency");
+    }
+    if (cli->options->versions.has_count && verb->run != cli_versions_keep) {
+        return command_refuse(command, "--count takes no value; --limit N lists N keys");
+    }
     if (cli->options->tries_lock_once && verb->run != cli_lock) {
         return command_refuse(command, "--timeout takes a time from 1ms; only lock accepts 0");
     }
@@ -780,6 +832,28 @@ static const char *check_archive(const struct verb *verb, const struct cli_optio
     return NULL;
 }
 
+/* Returns what is wrong with an action of `versions`, or NULL. */
+static const char *check_versions(const struct verb *verb, const struct cli *cli)
+{
+    const struct cli_options *options = cli->options;
+    if (verb->run == cli_versions_keep) {
+        if (!options->versions.has_count) return "--count N is missing";
+        bool is_removal = options->versions.count == 0;
+        return is_removal && options->versions.deleted_for_s != 0
+                   ? "--count 0 and --deleted-for exclude each other"
+                   : NULL;
+    }
+    if (verb->run != cli_versions_revert && verb->run != cli_versions_purge) return NULL;
+
+    bool has_key = cli->args_count > 1;
+    if (has_key && cli->args[1][0] == '\0') return "an argument is empty";
+    if (verb->run == cli_versions_revert)
+        return options->revision == 0 ? "--revision is missing" : NULL;
+    if (options->scan.prefix == NULL) return has_key ? NULL : "a key or --prefix is missing";
+    if (has_key) return "KEY and --prefix exclude each other";
+    return options->scan.prefix_bytes == 0 ? "--prefix is empty" : NULL;
+}
+
 /* Returns what is wrong with the arguments, or NULL. */
 static const char *check_arguments(const struct verb *verb, const struct cli *cli)
 {
@@ -792,6 +866,7 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     if (verb->sources != 0)
         return has_key && cli->args[cli->args_count - 1][0] == '\0' ? "an argument is empty" : NULL;
     if (strcmp(verb->name, "archive") == 0) return check_archive(verb, options);
+    if (strcmp(verb->name, "versions") == 0) return check_versions(verb, cli);
     if (verb->run == cli_scan) {
         if (options->ls.count && options->ls.delimiter != NULL)
             return "--count and --delimiter exclude each other";

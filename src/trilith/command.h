@@ -106,6 +106,10 @@ enum {
     OPTION_TABLETS,
     OPTION_ZONE,
     OPTION_FOR,
+    OPTION_REVISION,
+    OPTION_DELETED_FOR,
+    OPTION_VERSIONS,
+    OPTION_SKIP_EXPIRING,
     OPTION_COUNT
 };
 
@@ -178,6 +182,9 @@ __attribute__((format(printf, 2, 3))) bool command_refuse(struct cli_command *co
 void command_print_error(const struct cli_command *command);
 /* Adds the next word that is not an option: the verb, its action, or an argument. */
 bool command_add_word(struct cli_command *command, char *word);
+/* Returns whether the option has a value after the words so far. This depends on the verb only for
+ * --count, which is a flag of scan and a number of `versions keep`. */
+bool command_takes_value(const struct cli_command *command, int key);
 /* Stores an option other than --help, --usage and --version. `text` is NULL for a flag. Otherwise
  * it has `count` bytes and is followed by a NUL. */
 bool command_set_option(struct cli_command *command, int key, const char *text, size_t count);

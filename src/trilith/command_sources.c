@@ -185,6 +185,23 @@ static bool check_source_options(struct cli_command *command, uint32_t sources_c
     return options->recover.omits_archive || check_absent(command, of_archive, "needs --archive");
 }
 
+/* Checks `export --versions`, whose --until and --until-revision do not imply the archive. */
+static bool check_versions(struct cli_command *command)
+{
+    const option_set times = BIT(OPTION_UNTIL) | BIT(OPTION_UNTIL_REVISION);
+    const option_set own = times | OPTIONS_RANGE | BIT(OPTION_VERSIONS) |
+                           BIT(OPTION_SKIP_EXPIRING) | BIT(OPTION_FORMAT);
+    if (!check_absent(command, ~own, "and --versions exclude each other")) return false;
+    if (command->options.exports_etcd)
+        return command_refuse(command, "--format etcd and --versions exclude each other");
+    if (count_files(command) > 0)
+        return command_refuse(command, "--versions reads the running cluster, and no other source");
+    if ((command->given & times) == 0 || (command->given & times) == times)
+        return command_refuse(command, "--versions needs either --until or --until-revision");
+    return command->options.scan.prefix != NULL ||
+           command_refuse(command, "--versions needs a --prefix that one rule covers");
+}
+
 /* Refuses a name of the output that is another verb or an action of `archive`. The user has
  * mistaken the verb, and would get all keys in an unencrypted file. */
 static bool check_not_action(struct cli_command *command)
@@ -202,6 +219,8 @@ bool command_check_sources(struct cli_command *command)
 {
     const struct verb *verb = command->verb;
     if (verb->sources == 0) return true;
+    if (command->options.versions.is_exported) return check_versions(command);
+    if (!check_absent(command, BIT(OPTION_SKIP_EXPIRING), "needs --versions")) return false;
     if (verb->run == cli_backup && !check_not_action(command)) return false;
     command->options.sources.has_archive |= find_given(command, OPTIONS_IMPLYING) != NULL;
     if (verb->run == cli_recover && !check_recover(command)) return false;

@@ -37,8 +37,9 @@ static const char epilogue[] =
     "  3. the endpoint 127.0.0.1:8081\n"
     "\n"
     "A TIME is a whole number with a unit: 500ms, 30s, 5m, 2h or 7d. Without a unit\n"
-    "it is in seconds, or in milliseconds for `fault`. For the archive, --until and\n"
-    "--since take a date and time, which is local unless it has a zone, or an age:\n"
+    "it is in seconds, or in milliseconds for `fault`. For the archive and for\n"
+    "versions, --until and --since take a date and time, which is local unless it\n"
+    "has a zone, or an age:\n"
     "'2026-01-05 14:30', 2026-01-05T14:30:00Z, 14:30 or '2 hours ago'.\n"
     "\n"
     "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition failed,\n"
@@ -78,9 +79,19 @@ static const struct {
     {"recover", OPTION_YES, "do not ask for confirmation", NULL},
     {"recover", OPTION_TEMP_DIR, "the directory for temporary copies (default: the data directory)",
      NULL},
-    {"archive", OPTION_SINCE, "list from this time on, such as '2026-01-05 14:30' or '2 hours ago'",
-     "TIME"},
-    {"archive", OPTION_UNTIL, "list up to this time", NULL},
+    {"export", OPTION_UNTIL,
+     "read the state of this time, such as '2026-01-05 14:30' or '2 hours ago', from the archive "
+     "or with --versions",
+     NULL},
+    {"export", OPTION_UNTIL_REVISION,
+     "read the state of this revision, from the archive or with --versions; not with shards", NULL},
+    {"versions", OPTION_COUNT,
+     "keep N versions of each key, from 2 to 100; 0 removes the rule and its versions", "N"},
+    {"versions", OPTION_LIMIT, "list the newest N changes (100)", NULL},
+    {"versions", OPTION_YES, "do not ask for confirmation on a terminal", NULL},
+    {"archive versions", OPTION_SINCE,
+     "list from this time on, such as '2026-01-05 14:30' or '2 hours ago'", "TIME"},
+    {"archive versions", OPTION_UNTIL, "list up to this time", NULL},
 };
 
 /* Prints word-wrapped text beside a label that was just printed, or below a wide label. */
@@ -130,6 +141,7 @@ void help_print_own_options(const char *verb_name, option_set set)
     for (const struct argp_option *option = command_options; option->name != NULL; option++) {
         if (option->key <= OPTION_TIMEOUT || (set & BIT(option->key)) == 0) continue;
         struct argp_option own = *option;
+        if ((own.flags & OPTION_ARG_OPTIONAL) != 0) own.arg = NULL;
         for (size_t i = 0; i < TL_COUNT_OF(own_meanings); i++) {
             if (own_meanings[i].key == own.key &&
                 hint_is_listed(own_meanings[i].verb_names, verb_name)) {

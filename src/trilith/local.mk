@@ -22,7 +22,7 @@ libcli_a_SOURCES += src/trilith/common/cli.h src/trilith/common/connect.c src/tr
     src/trilith/common/temporary.h src/trilith/common/init_process.c src/trilith/common/init_process.h
 libcli_a_SOURCES += src/trilith/keys/kv.c src/trilith/keys/lease.c src/trilith/keys/lock.c \
     src/trilith/keys/lock_guard.c src/trilith/keys/lock_guard.h src/trilith/keys/scan.c src/trilith/keys/txn.c \
-    src/trilith/keys/watch.c
+    src/trilith/keys/watch.c src/trilith/keys/revision.c src/trilith/keys/revision.h
 libcli_a_SOURCES += src/trilith/cluster/can_stop.c src/trilith/cluster/cluster.c src/trilith/cluster/cluster.h \
     src/trilith/cluster/events.c src/trilith/cluster/leader.c src/trilith/cluster/wait.c \
     src/trilith/cluster/wait.h src/trilith/cluster/members.c src/trilith/cluster/reshard.c \
@@ -57,6 +57,12 @@ libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/import.c src/
 libcli_a_SOURCES += src/trilith/export/export_etcd.c src/trilith/export/export_etcd.h \
     src/trilith/export/bolt_file.c src/trilith/export/bolt_file.h src/trilith/export/disk_sort.c \
     src/trilith/export/disk_sort.h
+libcli_a_SOURCES += src/trilith/export/export_versions.c src/trilith/export/export_versions.h
+libcli_a_SOURCES += src/trilith/versions/changes.c src/trilith/versions/indexes.c src/trilith/versions/indexes.h \
+    src/trilith/versions/keep.c src/trilith/versions/key_history.c src/trilith/versions/key_history.h \
+    src/trilith/versions/list.c src/trilith/versions/past_select.c src/trilith/versions/past_select.h \
+    src/trilith/versions/past_state.c src/trilith/versions/past_state.h src/trilith/versions/purge.c \
+    src/trilith/versions/revert.c src/trilith/versions/rules.c src/trilith/versions/rules.h
 # An import reads its rows with the JSON reader of the server.
 libcli_a_SOURCES += src/http/syntax/json.c src/http/syntax/json_reader.c src/http/syntax/parse.c
 # Only the command line uses gRPC, so this file is not in libtrilith.

@@ -72,6 +72,9 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
     } else if (key == ARGP_KEY_END) {
         is_ok = parse->info_option != 0 ? check_info_option(parse) : command_check(command);
     } else if (key <= OPTION_COUNT) { /* The other keys of argp itself are higher. */
+        /* argp passes an optional value, which only --count has, only after an equals sign. */
+        if (text == NULL && command_takes_value(command, key) && state->next < state->argc)
+            text = state->argv[state->next++];
         bool is_next_word = text != NULL && text == state->argv[state->next - 1];
         is_ok = (!is_next_word || command_check_next_word(command, key, bytes_of(text))) &&
                 command_set_option(command, key, text, text != NULL ? strlen(text) : 0);

@@ -10,6 +10,7 @@
 #include "trilith/base/assert.h"
 
 #define LONG_TIMEOUT_MS 30000u /* for verbs that must survive an election */
+#define PURGE_TIMEOUT_MS 60000u
 #define RECOVER_TIMEOUT_MS 120000u
 #define RECOVER_FILES_MAX 32 /* Their descriptors have to be inherited by a pipeline. */
 
@@ -79,6 +80,12 @@ static const char archive_notes[] =
     "running. backup, verify, restore, export and recover read the archive with\n"
     "--archive, or with --until for the state of an earlier time.";
 
+static const char versions_notes[] =
+    "A rule makes the last versions of each key last, whatever else is written.\n"
+    "`trilith history KEY` lists them, and `trilith get KEY --revision N` prints\n"
+    "one. `trilith export --versions` writes a past state of a whole prefix.\n"
+    "Versions are no audit log, because further writes displace them.";
+
 static int run_version(struct cli *cli)
 {
     (void)cli;
@@ -88,8 +95,8 @@ static int run_version(struct cli *cli)
 
 /* Rows with the same name are adjacent, and a row without an action comes first among them. */
 const struct verb verbs[] = {
-    {"get", NULL, "KEY", "print a value", cli_get, 1, 1, .options = OPTIONS_READ, .heading = "Keys",
-     .summary = "print a value",
+    {"get", NULL, "KEY", "print a value", cli_get, 1, 1,
+     .options = OPTIONS_READ | BIT(OPTION_REVISION), .heading = "Keys", .summary = "print a value",
      .examples = "get color\n"
                  "get color -o json"},
     {"put", NULL, "KEY [VALUE|-]",
@@ -104,8 +111,7 @@ const struct verb verbs[] = {
      cli_append, 1, 2, .options = OPTIONS_EXPIRING | BIT(OPTION_TYPE),
      .examples = "append journal 'one more line'"},
     {"incr", NULL, "KEY", "add to an integer value", cli_incr, 1, 1,
-     .options = OPTIONS_EXPIRING | BIT(OPTION_BY), .summary = "add to an integer value",
-     .examples = "incr visits --by 10"},
+     .options = OPTIONS_EXPIRING | BIT(OPTION_BY), .examples = "incr visits --by 10"},
     {"touch", NULL, "KEY", "give a key a new --ttl or --lease", cli_touch, 1, 1,
      .options = OPTIONS_EXPIRING, .examples = "touch color --ttl 1h"},
     {"delete", NULL, "[KEY]",
@@ -132,10 +138,31 @@ const struct verb verbs[] = {
      1, .options = OPTIONS_WATCH, .summary = "print changes as they happen",
      .examples = "watch --prefix shop/"},
     {"history", NULL, "[KEY]",
-     "list the recent versions of a key, or the recent deletions in a range; pass a listed "
-     "position to --at to read that state",
-     cli_history, 0, 1, .options = OPTIONS_RANGE, .summary = "list the recent versions of a key",
+     "list the versions of a key, or the recent deletions in a range; pass a listed revision to "
+     "--revision, or a position to --at, to read that state",
+     cli_history, 0, 1, .options = OPTIONS_RANGE, .summary = "list the versions of a key",
      .examples = "history color"},
+    {"versions", "keep", "PREFIX",
+     "keep the last --count versions of each key with this prefix, with their times and authors",
+     cli_versions_keep, 2, 2,
+     .options = BIT(OPTION_COUNT) | BIT(OPTION_DELETED_FOR) | BIT(OPTION_NO_WAIT) | BIT(OPTION_YES),
+     .timeout_ms = LONG_TIMEOUT_MS, .summary = "see who changed a key, and put it back",
+     .notes = versions_notes, .examples = "versions keep cfg/ --count 20"},
+    {"versions", "list", "[PREFIX]", "list the rules, their states, and the size of their versions",
+     cli_versions_list, 1, 2, .examples = "versions list"},
+    {"versions", "changes", "PREFIX",
+     "list who has changed the keys with this prefix, newest first", cli_versions_changes, 2, 2,
+     .options = BIT(OPTION_SINCE) | BIT(OPTION_UNTIL) | BIT(OPTION_LIMIT),
+     .examples = "versions changes cfg/ --since '2 days ago'"},
+    {"versions", "revert", "KEY",
+     "write the value and the content type of an earlier --revision again", cli_versions_revert, 2,
+     2,
+     .options = BIT(OPTION_REVISION) | BIT(OPTION_IF_MATCH) | BIT(OPTION_TTL) | BIT(OPTION_LEASE),
+     .examples = "versions revert cfg/web.env --revision 812 --if-match 907"},
+    {"versions", "purge", "[KEY]",
+     "delete the earlier values of a key, or of all keys with a --prefix", cli_versions_purge, 1, 2,
+     .options = BIT(OPTION_PREFIX) | BIT(OPTION_YES), .timeout_ms = PURGE_TIMEOUT_MS,
+     .examples = "versions purge cfg/password"},
     {"checkpoint", NULL, "",
      "print the current position, which you can later pass to --at or --since", cli_checkpoint, 0,
      0, .examples = "checkpoint"},
@@ -217,12 +244,14 @@ const struct verb verbs[] = {
      "write all keys or a range as lines of JSON, or all keys as a snapshot for etcd", cli_export,
      1, 2,
      .options = OPTIONS_READ | OPTIONS_RANGE | OPTIONS_SOURCE | OPTIONS_DAMAGE |
-                BIT(OPTION_INDEPENDENT_PAGES) | BIT(OPTION_FORMAT) | BIT(OPTION_OPEN),
+                BIT(OPTION_INDEPENDENT_PAGES) | BIT(OPTION_FORMAT) | BIT(OPTION_OPEN) |
+                BIT(OPTION_VERSIONS) | BIT(OPTION_SKIP_EXPIRING),
      .timeout_ms = LONG_TIMEOUT_MS, .sources = SOURCES_ALL,
      .summary = "write present or earlier keys as JSON, or for etcd",
      .examples = "export --prefix shop/ shop.jsonl\n"
                  "export monday.backup --prefix shop/ -\n"
                  "export --until '2 hours ago' --prefix shop/ -\n"
+                 "export --versions --until 'yesterday 14:30' --prefix cfg/ -\n"
                  "export --format etcd snapshot.db"},
     {"import", NULL, "FILE|-",
      "check a whole export, and then write its keys into the cluster; also reads the output of "

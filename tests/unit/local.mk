@@ -300,6 +300,10 @@ tests_unit_test_import_row_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith
     $(CRITERION_CFLAGS)
 tests_unit_test_import_row_LDADD = libhttp.a libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
     $(OPENSSL_LIBS) $(UNIT_LIBS)
+check_PROGRAMS += tests/unit/test_past_select
+tests_unit_test_past_select_SOURCES = tests/unit/trilith/test_past_select.c
+tests_unit_test_past_select_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
+tests_unit_test_past_select_LDADD = libcli.a libbase.a $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_literal
 tests_unit_test_literal_SOURCES = tests/unit/trilith/test_literal.c $(trilith_literal_sources)
 tests_unit_test_literal_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)

@@ -130,6 +130,14 @@ struct cli_options {
         uint32_t expires_s;
         int64_t overlap_s; /* -1 if not given */
     } token;
+    struct {
+        uint32_t count;         /* --count N */
+        uint32_t deleted_for_s; /* --deleted-for */
+        bool has_count;
+        bool is_exported;    /* --versions */
+        bool skips_expiring; /* --skip-expiring */
+    } versions;
+    uint64_t revision;
     enum cli_leased leased;
     uint64_t log_from;
     int64_t incr_by;           /* 1 if not given */
@@ -169,6 +177,11 @@ int cli_delete(struct cli *cli);
 int cli_touch(struct cli *cli);
 int cli_watch(struct cli *cli);
 int cli_history(struct cli *cli);
+int cli_versions_keep(struct cli *cli);
+int cli_versions_list(struct cli *cli);
+int cli_versions_changes(struct cli *cli);
+int cli_versions_revert(struct cli *cli);
+int cli_versions_purge(struct cli *cli);
 int cli_checkpoint(struct cli *cli);
 int cli_lease(struct cli *cli);
 int cli_lock(struct cli *cli);
@@ -214,7 +227,7 @@ int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes);
 int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes);
 int cli_delete_range(struct cli *cli);
 
-/* Reads a key with the options --at and --consistency. */
+/* Reads a key with the options --at, --revision and --consistency. */
 enum trilith_status cli_read_key(const struct cli *cli, const void *key, size_t key_bytes,
                                  struct trilith_response *out_response);
 
@@ -283,6 +296,10 @@ int cli_run_child(void (*run)(void *context), void *context);
 /* Reads a line of standard input, and returns whether the line says yes. Later lines remain for the
  * shell. */
 bool cli_read_yes(void);
+/* Asks whether data may be destroyed, but only on a terminal and without --yes. Returns false if
+ * the user does not agree. */
+__attribute__((format(printf, 2, 3))) bool cli_confirm(const struct cli *cli, const char *format,
+                                                       ...);
 
 /* ---- output ---- */
 
@@ -314,6 +331,8 @@ void cli_table_set_bytes(struct cli_table *table, uint32_t row, uint32_t column,
 /* Empties the table and sets its first row. */
 void cli_table_begin(struct cli_table *table, const char *const *heads, uint32_t heads_count);
 void cli_table_print(const struct cli_table *table);
+/* Returns the number of a new row. A full table is printed and emptied first. */
+uint32_t cli_table_next_row(struct cli_table *table);
 
 /* ---- JSON requests and responses ---- */
 

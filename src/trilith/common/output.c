@@ -93,6 +93,15 @@ void cli_table_print(const struct cli_table *table)
     }
 }
 
+uint32_t cli_table_next_row(struct cli_table *table)
+{
+    if (table->rows_count == CLI_TABLE_ROWS_MAX) {
+        cli_table_print(table);
+        table->rows_count = 0;
+    }
+    return table->rows_count;
+}
+
 const struct trilith_header cli_json_headers[] = {{"Content-Type", "application/json"}, {0}};
 
 json_t *cli_parse_items(const struct trilith_response *response)

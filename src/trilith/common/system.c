@@ -5,6 +5,7 @@
 #include <limits.h>
 #include <mntent.h>
 #include <signal.h>
+#include <stdarg.h>
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
@@ -187,4 +188,17 @@ bool cli_read_yes(void)
     }
     if (c != '\n') (void)fputc('\n', stderr);
     return c == '\n' && (strcasecmp(reply, "y") == 0 || strcasecmp(reply, "yes") == 0);
+}
+
+bool cli_confirm(const struct cli *cli, const char *format, ...)
+{
+    if (cli->options->is_confirmed) return true;
+    if (isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) return true;
+
+    va_list args;
+    va_start(args, format);
+    (void)vfprintf(stderr, format, args);
+    va_end(args);
+    (void)fputs(" [y/N] ", stderr);
+    return cli_read_yes();
 }

@@ -21,6 +21,7 @@
 #include "export_backup.h"
 #include "export_etcd.h"
 #include "export_file.h"
+#include "export_versions.h"
 #include "trilith/backup/backup_file.h"
 #include "trilith/base/progress.h"
 #include "trilith/wire/member_set.h"
@@ -318,9 +319,10 @@ int cli_export(struct cli *cli)
     struct source *source = &sources.all[0];
     if (!check_output(cli, source, path)) return TRILITH_USAGE;
 
-    int code = cli->options->exports_etcd       ? export_etcd(cli, source, path)
-               : source->kind == SOURCE_CLUSTER ? export_cluster(cli, path)
-                                                : export_backup(cli, source, path);
+    int code = cli->options->exports_etcd           ? export_etcd(cli, source, path)
+               : cli->options->versions.is_exported ? export_versions(cli, path)
+               : source->kind == SOURCE_CLUSTER     ? export_cluster(cli, path)
+                                                    : export_backup(cli, source, path);
     sources_clear(&sources);
     return code;
 }

@@ -1,5 +1,7 @@
 /* history.c - the verb history: lists the versions of a key, or the deletions in a range.
  *
+ * The verb reads the short history of events, and for a key also its lasting versions.
+ *
  * Events have neither a time nor the request that caused them. The steps of one range deletion are
  * therefore recognized by their size, and the deletions in different tablets cannot be matched with
  * certainty. The verb prints a position for each of three ways to match them (enum choice).
@@ -9,22 +11,13 @@
 #include <jansson.h>
 #include <stdlib.h>
 
+#include "../versions/key_history.h"
 #include "history_reader.h"
 #include "trilith/kv/kv_state.h"
 
 /* ---- output ---- */
 
 static struct cli_table table;
-
-/* Returns the number of a new row. A full table is printed and emptied first. */
-static uint32_t next_row(void)
-{
-    if (table.rows_count == CLI_TABLE_ROWS_MAX) {
-        cli_table_print(&table);
-        table.rows_count = 0;
-    }
-    return table.rows_count;
-}
 
 /* Reports that the history has nothing to list, and returns the exit code. */
 static int report_nothing(const struct history_reader *reader, const char *what)
@@ -39,6 +32,7 @@ static int report_nothing(const struct history_reader *reader, const char *what)
 
 struct versions {
     struct history_reader reader;
+    struct key_history *lasting; /* NULL if the key has no lasting versions */
     uint64_t count;
 };
 
@@ -47,12 +41,19 @@ struct versions {
 static void list_version(struct versions *versions, uint64_t revision, const char *change,
                          const json_t *item)
 {
+    versions->count++;
+    if (versions->lasting != NULL) {
+        uint64_t written =
+            strcmp(change, "earlier") == 0 ? cli_json_number(item, "revision") : revision;
+        key_history_learn(versions->lasting, written, cli_json_number(item, "version"));
+        if (!key_history_lacks(versions->lasting, written)) return;
+    }
+
     struct position position = versions->reader.reached;
     position.revisions[0] = revision;
     struct strbuf text = {.count = 0};
     const char *at = position_format(&position, &text);
 
-    versions->count++;
     if (versions->reader.cli->format == CLI_FORMAT_JSON) {
         json_t *line =
             json_pack("{s:s,s:s,s:O*,s:O*,s:O*}", "position", at, "change", change, "version",
@@ -61,7 +62,7 @@ static void list_version(struct versions *versions, uint64_t revision, const cha
         cli_print_json_line(line);
         json_decref(line);
     } else {
-        uint32_t row = next_row();
+        uint32_t row = cli_table_next_row(&table);
         struct cli_bytes value = cli_decode(item, "value", "encoding");
         cli_table_set(&table, row, 0, "%s", at);
         cli_table_set(&table, row, 1, "%s", change);
@@ -111,14 +112,21 @@ static int list_unchanged(struct versions *versions)
     return code;
 }
 
-static int list_versions(struct cli *cli, struct bytes key)
+/* Passes the short history of a key to list_version(). Returns an exit code. */
+static int read_recent(struct cli *cli, struct bytes key, struct versions *versions)
 {
     static const char *const heads[] = {"POSITION", "CHANGE", "VERSION", "VALUE"};
     cli_table_begin(&table, heads, TL_COUNT_OF(heads));
-    struct versions versions = {
-        .reader = {.cli = cli, .key = key, .on_events = on_key_events, .context = &versions}};
-    int code = history_reader_run(&versions.reader);
-    if (code == TRILITH_OK && versions.count == 0) code = list_unchanged(&versions);
+    versions->reader = (struct history_reader){
+        .cli = cli, .key = key, .on_events = on_key_events, .context = versions};
+    int code = history_reader_run(&versions->reader);
+    return code == TRILITH_OK && versions->count == 0 ? list_unchanged(versions) : code;
+}
+
+static int list_recent(struct cli *cli, struct bytes key)
+{
+    struct versions versions = {.count = 0};
+    int code = read_recent(cli, key, &versions);
     if (code != TRILITH_OK) return code;
     if (versions.count == 0) return report_nothing(&versions.reader, "version of this key");
     if (cli->format != CLI_FORMAT_JSON) cli_table_print(&table);
@@ -130,6 +138,37 @@ static int list_versions(struct cli *cli, struct bytes key)
                       versions.reader.oldest[0]);
     }
     return TRILITH_OK;
+}
+
+/* Lists the lasting versions of a key. The short history adds the field `version` of JSON, and the
+ * versions from before the rule, which a user needs who has set the rule only after a mistake. */
+static int list_lasting(struct cli *cli, struct bytes key, struct key_history *lasting)
+{
+    if (cli->format == CLI_FORMAT_JSON || key_history_lacks(lasting, 0)) {
+        struct versions versions = {.lasting = lasting};
+        /* A failure has been reported, and the lasting versions are complete despite it. */
+        (void)read_recent(cli, key, &versions);
+        if (cli->is_stopped != NULL && cli->is_stopped(NULL)) return TRILITH_ERROR;
+        if (cli->format != CLI_FORMAT_JSON && table.rows_count > 1) {
+            cli_table_print(&table);
+            (void)putchar('\n');
+        }
+    }
+    return key_history_print(lasting);
+}
+
+static int list_versions(struct cli *cli, struct bytes key)
+{
+    struct key_history lasting;
+    int code = key_history_read(cli, key, &lasting);
+    if (code == TRILITH_OK && lasting.index != NULL) {
+        code = list_lasting(cli, key, &lasting);
+    } else if (code == TRILITH_OK) {
+        code = list_recent(cli, key);
+        if (code == TRILITH_OK || code == TRILITH_NOT_FOUND) key_history_suggest_rule(cli, key);
+    }
+    key_history_clear(&lasting);
+    return code;
 }
 
 /* ---- the deletions in a range ---- */
@@ -190,7 +229,7 @@ static void list_deletion(struct deletions *deletions, uint32_t part,
         cli_print_json_line(line);
         json_decref(line);
     } else if (deletions->reader.cli->format == CLI_FORMAT_TABLE) {
-        uint32_t row = next_row();
+        uint32_t row = cli_table_next_row(&table);
         struct cli_bytes key = cli_decode(first, "key", "key_encoding");
         cli_table_set(&table, row, 0, "%" PRIu32, part + 1);
         cli_table_set(&table, row, 1, "%" PRIu64, deletion->before);

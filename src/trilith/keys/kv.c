@@ -5,9 +5,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
-#include <unistd.h>
 
 #include "../common/cli.h"
+#include "revision.h"
 #include "trilith/base/base64.h"
 
 static void print_raw(const void *data, size_t bytes)
@@ -113,6 +113,10 @@ static int print_value(const struct cli *cli, const char *key,
 enum trilith_status cli_read_key(const struct cli *cli, const void *key, size_t key_bytes,
                                  struct trilith_response *out_response)
 {
+    if (cli->options->revision != 0) {
+        return revision_read(cli->client, bytes_make(key, key_bytes), cli->options->revision,
+                             out_response);
+    }
     if (cli->options->scan.at != NULL) {
         return trilith_get_at(cli->client, key, key_bytes, cli->options->scan.at, out_response);
     }
@@ -289,11 +293,8 @@ static const char *check_range(const struct cli *cli, const struct trilith_range
 /* Asks for confirmation of `delete --all`, but only on a terminal. */
 static bool confirm_all(const struct cli *cli)
 {
-    if (cli->options->is_confirmed) return true;
-    if (isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) return true;
-    (void)fprintf(stderr, "Delete all keys of the cluster at %s? [y/N] ",
-                  trilith_client_endpoint(cli->client));
-    if (cli_read_yes()) return true;
+    const char *endpoint = trilith_client_endpoint(cli->client);
+    if (cli_confirm(cli, "Delete all keys of the cluster at %s?", endpoint)) return true;
     (void)fputs("trilith: delete: nothing was deleted\n", stderr);
     return false;
 }

@@ -184,7 +184,7 @@ static bool read_option(struct reader *reader, struct bytes word)
     }
 
     reader->at += word.count + (equals != NULL);
-    if (option->arg == NULL) {
+    if (!command_takes_value(command, option->key)) {
         if (equals != NULL) return command_refuse(command, "--%s takes no value", option->name);
         reader->line->asks_for_help |= option->key == OPTION_HELP;
         return option->key == OPTION_HELP || command_set_option(command, option->key, NULL, 0);

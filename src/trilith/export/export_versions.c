@@ -1,0 +1,70 @@
+/* export_versions.c - see export_versions.h. */
+
+#include "export_versions.h"
+
+#include <jansson.h>
+
+#include "../versions/past_state.h"
+#include "export_file.h"
+#include "trilith/base/progress.h"
+
+static int export_key(struct export_file *file, const struct past_state *state,
+                      const struct past_key *key)
+{
+    struct trilith_response response;
+    int code = past_state_read_value(state, key, &response);
+    if (code == TRILITH_OK) {
+        json_t *item = json_object();
+        cli_encode(item, "key", "key_encoding", key->key, key->key_bytes);
+        cli_encode(item, "value", "encoding", response.body, response.body_bytes);
+        if (response.content_type[0] != '\0')
+            cli_json_put(item, "content_type", json_string(response.content_type));
+        if (!export_file_add(file, item)) code = TRILITH_ERROR;
+        json_decref(item);
+    }
+    trilith_response_clear(&response);
+    return code;
+}
+
+static int export_keys(struct export_file *file, const struct past_state *state)
+{
+    struct progress progress = progress_begin(0, "export");
+    int code = TRILITH_OK;
+    for (uint32_t i = 0; i < state->keys_count && code == TRILITH_OK; i++) {
+        if (state->keys[i].choice.verdict != PAST_PRESENT) continue;
+        code = export_key(file, state, &state->keys[i]);
+        /* A bar would be mixed with lines that go to the same terminal. */
+        if (!file->output.is_stream) (void)progress_draw(&progress, i, state->keys_count);
+    }
+    progress_clear(&progress);
+    return code;
+}
+
+/* Checks that every key is known or may be left out. Returns an exit code. */
+static int check_keys(const struct past_state *state)
+{
+    bool skips_expiring = state->cli->options->versions.skips_expiring;
+    int code = past_state_check(state, skips_expiring ? PAST_BIT(PAST_EXPIRING) : 0);
+    for (uint32_t i = 0; i < state->keys_count && !skips_expiring; i++) {
+        if (state->keys[i].choice.verdict != PAST_EXPIRING) continue;
+        (void)fputs("trilith: hint: --skip-expiring leaves out the keys with a TTL or a lease\n",
+                    stderr);
+        break;
+    }
+    return code;
+}
+
+int export_versions(const struct cli *cli, const char *path)
+{
+    struct export_file file = {.format = cli->format, .tablets_count = 1};
+    if (!output_file_open(&file.output, "export", path)) return TRILITH_ERROR;
+
+    const struct trilith_range range = cli_range(cli);
+    struct past_state state;
+    int code = past_state_read(cli, &range, past_point_of_options(cli->options), &state);
+    if (code == TRILITH_OK) code = check_keys(&state);
+    if (code == TRILITH_OK) code = export_keys(&file, &state);
+    if (code == TRILITH_OK) code = past_state_confirm(&state);
+    past_state_clear(&state);
+    return export_file_end(&file, code);
+}

@@ -1,0 +1,145 @@
+/* changes.c - the verb `versions changes`: lists the newest versions of all keys with a prefix.
+ *
+ * The indexes arrive in the order of their keys. The verb collects up to twice as many changes as
+ * it will print, and then drops the older half, so its memory depends only on --limit.
+ */
+
+#include <inttypes.h>
+#include <jansson.h>
+
+#include "../common/report.h"
+#include "indexes.h"
+#include "rules.h"
+#include "trilith/base/alloc.h"
+
+#define LIMIT_DEFAULT 100u
+#define LIMIT_MAX (UINT32_MAX / 4)
+
+struct change {
+    struct trilith_version version; /* its author points into `texts` */
+    uint64_t ordinal;               /* the number of changes that were found before this change */
+    char *texts;                    /* owned; the key, and then the author */
+    size_t key_bytes;
+};
+
+struct changes {
+    uint64_t first_us, last_us; /* the period */
+    uint32_t limit;
+    struct change *all;
+    uint32_t count;
+    uint64_t found_count; /* all changes in the period, including the dropped changes */
+};
+
+/* Orders changes from the newest to the oldest. */
+static int change_compare(const void *left, const void *right)
+{
+    const struct change *a = left, *b = right;
+    if (a->version.time_us != b->version.time_us)
+        return a->version.time_us > b->version.time_us ? -1 : 1;
+    if (a->version.revision != b->version.revision)
+        return a->version.revision > b->version.revision ? -1 : 1;
+    return (a->ordinal > b->ordinal) - (a->ordinal < b->ordinal);
+}
+
+/* Sorts the changes, and keeps only the newest `count` of them. */
+static void changes_cut(struct changes *changes, uint32_t count)
+{
+    if (changes->count == 0) return;
+    if (count > 0) qsort(changes->all, changes->count, sizeof *changes->all, change_compare);
+    while (changes->count > count) free(changes->all[--changes->count].texts);
+}
+
+static void changes_add(struct changes *changes, struct bytes key,
+                        const struct trilith_version *version)
+{
+    size_t author_bytes = version->author != NULL ? strlen(version->author) + 1 : 0;
+    struct change change = {.version = *version,
+                            .ordinal = changes->found_count++,
+                            .texts = xmalloc(key.count + author_bytes + 1),
+                            .key_bytes = key.count};
+    memcpy(change.texts, key.data, key.count);
+    if (version->author != NULL)
+        change.version.author = memcpy(change.texts + key.count, version->author, author_bytes);
+
+    if (changes->count == 2 * changes->limit) changes_cut(changes, changes->limit);
+    changes->all = array_grow(changes->all, changes->count, sizeof *changes->all);
+    changes->all[changes->count++] = change;
+}
+
+static void changes_add_index(void *context, const struct trilith_version_index *index)
+{
+    struct changes *changes = context;
+    for (size_t i = 0; i < index->versions_count; i++) {
+        /* The time of an adopted version is not that of its change. */
+        const struct trilith_version *version = &index->versions[i];
+        if (version->is_adopted) continue;
+        if (version->time_us < changes->first_us || version->time_us > changes->last_us) continue;
+        changes_add(changes, bytes_make(index->key, index->key_bytes), version);
+    }
+}
+
+static void changes_print(const struct changes *changes, enum cli_format format)
+{
+    static const char *const heads[] = {"REVISION", "TIME", "AUTHOR", "CHANGE", "KEY"};
+    static struct cli_table table;
+    cli_table_begin(&table, heads, TL_COUNT_OF(heads));
+    for (uint32_t i = 0; i < changes->count; i++) {
+        const struct change *change = &changes->all[i];
+        if (format == CLI_FORMAT_JSON) {
+            json_t *line = json_object();
+            cli_encode(line, "key", "key_encoding", change->texts, change->key_bytes);
+            version_add_fields(line, &change->version);
+            cli_print_json_line(line);
+            json_decref(line);
+        } else {
+            uint32_t row = cli_table_next_row(&table);
+            version_set_cells(&table, row, &change->version);
+            key_set_cell(&table, row, 4, bytes_make(change->texts, change->key_bytes));
+        }
+    }
+    if (format != CLI_FORMAT_JSON) cli_table_print(&table);
+
+    if (changes->found_count == changes->count) return;
+    (void)fflush(stdout); /* main() checks standard output at the end. */
+    (void)fprintf(stderr,
+                  "trilith: versions: these are the newest %" PRIu32 " of %" PRIu64
+                  " changes; --limit and --until show others\n",
+                  changes->count, changes->found_count);
+}
+
+/* Checks that keys with the prefix have a rule, because an empty list would otherwise suggest that
+ * nothing has changed. Returns an exit code. */
+static int check_rules(const struct cli *cli, struct bytes prefix)
+{
+    struct rules rules = {.count = 0};
+    int code = rules_read(cli, prefix, RULES_READ_CLOCK, &rules);
+    if (code == TRILITH_OK && rules.count == 0) {
+        (void)report_error("no rule keeps the versions of %s", key_text_of(prefix).text);
+        rules_suggest();
+        code = TRILITH_NOT_FOUND;
+    }
+    rules_clear(&rules);
+    return code;
+}
+
+int cli_versions_changes(struct cli *cli)
+{
+    const struct bytes prefix = bytes_of(cli->args[1]);
+    int code = check_rules(cli, prefix);
+    if (code != TRILITH_OK) return code;
+
+    const struct cli_archive *period = &cli->options->archive;
+    uint64_t limit = cli->options->limit != 0 ? cli->options->limit : LIMIT_DEFAULT;
+    struct changes changes = {.first_us = period->since_ms * 1000u,
+                              .last_us = period->until_ms != 0 ? version_until_us(period->until_ms)
+                                                               : UINT64_MAX,
+                              .limit = (uint32_t)TL_MIN(limit, LIMIT_MAX)};
+    const struct trilith_range range = {.prefix = prefix.data, .prefix_bytes = prefix.count};
+    code = indexes_read(cli, &range, changes_add_index, &changes);
+
+    changes_cut(&changes, changes.limit);
+    if (code == TRILITH_OK) changes_print(&changes, cli->format);
+    changes_cut(&changes, 0);
+    free(changes.all);
+    return code;
+}

@@ -1,0 +1,52 @@
+/* indexes.h - reads the indexes of lasting versions, and formats their entries.
+ *
+ * Thread:     one.
+ */
+
+#ifndef TRILITH_INDEXES_H
+#define TRILITH_INDEXES_H
+
+#include "../catalog/file_name.h"
+#include "../common/cli.h"
+#include "../keys/revision.h"
+
+/* Passes each index of the range to on_index, in the order of the keys. An index is valid until the
+ * callback returns. Returns an exit code after printing any error. */
+int indexes_read(const struct cli *cli, const struct trilith_range *range,
+                 void (*on_index)(void *context, const struct trilith_version_index *index),
+                 void *context);
+
+/* Reads the index of one key, which lives in the response. *out_index is NULL after any failure. */
+enum trilith_status index_read(const struct cli *cli, struct bytes key,
+                               struct trilith_response *out_response,
+                               const struct trilith_version_index **out_index);
+
+/* Formats a time to the millisecond. With this text, --until includes the time. */
+static inline struct time_text version_time_text(uint64_t time_us)
+{
+    return time_text_of(time_us / 1000u);
+}
+
+/* Returns the last microsecond of a millisecond, which is the time that --until stands for. */
+static inline uint64_t version_until_us(uint64_t until_ms)
+{
+    return until_ms * 1000u + 999u;
+}
+
+/* Sets the first four cells of a row to the revision, the time, the author and the change. */
+void version_set_cells(struct cli_table *table, uint32_t row,
+                       const struct trilith_version *version);
+/* Adds the fields of a version to a JSON object. */
+void version_add_fields(struct json_t *object, const struct trilith_version *version);
+
+/* Sets a cell to a key or a prefix, or to its size if it is not text. */
+void key_set_cell(struct cli_table *table, uint32_t row, uint32_t column, struct bytes key);
+
+struct key_text {
+    char text[CLI_TABLE_CELL_BYTES_MAX];
+};
+
+/* Formats a key or a prefix for a message: quoted, in one line, and shortened if necessary. */
+struct key_text key_text_of(struct bytes key);
+
+#endif

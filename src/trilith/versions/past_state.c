@@ -1,0 +1,243 @@
+/* past_state.c - see past_state.h.
+ *
+ * The pages of indexes are read at different moments. They still show one state, because the point
+ * is first made to lie in the past of every group, so that later writes only add later versions.
+ * A version that is dropped meanwhile leaves a trace in its index, and a key that is forgotten
+ * raises the horizon, which is therefore checked again afterwards.
+ */
+
+#include "past_state.h"
+
+#include <inttypes.h>
+
+#include "../common/report.h"
+#include "../common/retry.h"
+#include "indexes.h"
+#include "rules.h"
+#include "trilith/base/alloc.h"
+
+#define SKEW_MS 1000u /* how long `--until now` waits for a cluster whose clock is behind ours */
+#define NAMED_KEYS_MAX 10u
+
+struct past_point past_point_of_options(const struct cli_options *options)
+{
+    const struct cli_archive *until = &options->archive;
+    if (until->until_revision != 0) return (struct past_point){.revision = until->until_revision};
+    return (struct past_point){.time_us = version_until_us(until->until_ms)};
+}
+
+static struct bytes prefix_of(const struct past_state *state)
+{
+    return bytes_make(state->range.prefix, state->range.prefix_bytes);
+}
+
+/* ---- the point and the rule ---- */
+
+/* Checks that one rule covers the prefix, and knows the state at the point. */
+static bool check_rule(const struct past_state *state, const struct rule *rule)
+{
+    const struct past_point point = state->point;
+    if (rule == NULL) {
+        return report_error("no single rule covers all of %s; `trilith versions list` shows the "
+                            "rules",
+                            key_text_of(prefix_of(state)).text);
+    }
+    if (rule->state != RULE_READY)
+        return report_error("the rule %s", rule_state_explain(rule->state));
+
+    if (point.revision == 0) {
+        return point.time_us >= rule->horizon_us ||
+               report_error("the state of %s is before the horizon; the versions have the states "
+                            "from %s on (compacted)",
+                            version_time_text(point.time_us).text,
+                            version_time_text(rule->horizon_us).text);
+    }
+    if (rule->horizon_revision == 0)
+        return report_error("a cluster with shards has no common revision; use --until");
+    return point.revision >= rule->horizon_revision ||
+           report_error("revision %" PRIu64 " is before the horizon; the versions have the states "
+                        "from revision %" PRIu64 " on (compacted)",
+                        point.revision, rule->horizon_revision);
+}
+
+/* Reads the rules into `rules`, and checks them. */
+static int read_rule(const struct past_state *state, enum rules_clock clock, struct rules *rules)
+{
+    int code = rules_read(state->cli, prefix_of(state), clock, rules);
+    if (code != TRILITH_OK) return code;
+    return check_rule(state, rules_find_covering(rules, prefix_of(state))) ? TRILITH_OK
+                                                                           : TRILITH_ERROR;
+}
+
+int past_state_confirm(const struct past_state *state)
+{
+    struct rules rules = {.count = 0};
+    int code = read_rule(state, RULES_READ_CLOCK, &rules);
+    rules_clear(&rules);
+    return code;
+}
+
+/* Moves the clocks of all groups beyond the point. */
+static int pass_time(const struct past_state *state, struct rules *rules)
+{
+    const uint64_t time_us = state->point.time_us;
+    const struct retry retry = retry_begin(SKEW_MS);
+    do {
+        int code = read_rule(state, RULES_ADVANCE_CLOCK, rules);
+        if (code != TRILITH_OK || time_us < rules->time_us) return code;
+    } while (time_us - rules->time_us < SKEW_MS * 1000u && retry_pause(&retry));
+
+    (void)report_error("%s is in the future; the cluster's time is %s",
+                       version_time_text(time_us).text, version_time_text(rules->time_us).text);
+    return TRILITH_ERROR;
+}
+
+/* Checks that the cluster has reached the point's revision. */
+static int pass_revision(const struct past_state *state, struct rules *rules)
+{
+    int code = read_rule(state, RULES_READ_CLOCK, rules);
+    if (code != TRILITH_OK) return code;
+
+    char position[TRILITH_POSITION_BYTES];
+    struct trilith_response response;
+    enum trilith_status status = trilith_checkpoint(state->cli->client, position, &response);
+    if (status != TRILITH_OK) (void)cli_report(&response, status, report_verb());
+    trilith_response_clear(&response);
+    if (status != TRILITH_OK) return (int)status;
+
+    uint64_t present = strtoull(position, NULL, 10);
+    if (state->point.revision <= present) return TRILITH_OK;
+    (void)report_error("revision %" PRIu64 " is in the future; the cluster is at revision %" PRIu64,
+                       state->point.revision, present);
+    return TRILITH_ERROR;
+}
+
+/* ---- the keys ---- */
+
+struct reading {
+    struct past_state *state;
+    struct past_select select;
+};
+
+static void reading_add(void *context, const struct trilith_version_index *index)
+{
+    struct reading *reading = context;
+    const struct past_choice choice = past_select_key(&reading->select, index);
+    if (choice.verdict == PAST_ABSENT) return;
+
+    struct past_state *state = reading->state;
+    void *key = memcpy(xmalloc(index->key_bytes + 1), index->key, index->key_bytes + 1);
+    state->keys = array_grow(state->keys, state->keys_count, sizeof *state->keys);
+    state->keys[state->keys_count++] = (struct past_key){key, index->key_bytes, choice};
+}
+
+/* Judges the transactions once all indexes are known. Returns false if the point separates one. */
+static bool reading_finish(struct reading *reading, uint64_t horizon_us)
+{
+    struct past_state *state = reading->state;
+    bool has_transactions = past_select_has_transactions(&reading->select);
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < state->keys_count; i++) {
+        struct past_key key = state->keys[i];
+        if (key.choice.verdict == PAST_CREATED_LATER && !has_transactions) {
+            free(key.key);
+            continue;
+        }
+        if (key.choice.verdict == PAST_CREATED_LATER) key.choice.verdict = PAST_DISPLACED;
+        state->keys[count++] = key;
+    }
+    state->keys_count = count;
+
+    uint64_t first_us = past_select_find_torn(&reading->select, horizon_us);
+    return first_us == 0 ||
+           report_error(
+               "a transaction across tablets was in progress at %s; --until %s is before it",
+               version_time_text(state->point.time_us).text,
+               version_time_text(first_us - 1000u).text);
+}
+
+int past_state_read(const struct cli *cli, const struct trilith_range *range,
+                    struct past_point point, struct past_state *out_state)
+{
+    *out_state = (struct past_state){.cli = cli, .range = *range, .point = point};
+    struct reading reading = {.state = out_state, .select = {.point = point}};
+    struct rules rules = {.count = 0};
+    int code = (point.revision != 0 ? pass_revision : pass_time)(out_state, &rules);
+    if (code == TRILITH_OK) code = indexes_read(cli, range, reading_add, &reading);
+    if (code == TRILITH_OK) code = read_rule(out_state, RULES_READ_CLOCK, &rules);
+
+    if (code == TRILITH_OK) {
+        uint64_t horizon_us = rules_find_covering(&rules, prefix_of(out_state))->horizon_us;
+        if (!reading_finish(&reading, horizon_us)) code = TRILITH_ERROR;
+    }
+    past_select_clear(&reading.select);
+    rules_clear(&rules);
+    return code;
+}
+
+void past_state_clear(struct past_state *state)
+{
+    for (uint32_t i = 0; i < state->keys_count; i++) free(state->keys[i].key);
+    free(TL_TAKE(&state->keys));
+    state->keys_count = 0;
+}
+
+static struct key_text past_key_text(const struct past_key *key)
+{
+    return key_text_of(bytes_make(key->key, key->key_bytes));
+}
+
+/* Names the first keys with this verdict on standard error. Returns whether there are any. */
+static bool report_keys(const struct past_state *state, enum past_verdict verdict, bool is_skipped)
+{
+    static const char *const reasons[] = {
+        [PAST_EXPIRING] = "had a TTL or a lease",
+        [PAST_PURGED] = "had a value that has been purged (compacted)",
+        [PAST_DISPLACED] = "had a version that later writes have displaced (compacted)",
+        [PAST_UNDATED] = "changed at an unknown time (compacted)"};
+    struct strbuf names = {.count = 0};
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < state->keys_count; i++) {
+        if (state->keys[i].choice.verdict != verdict || ++count > NAMED_KEYS_MAX) continue;
+        strbuf_printf(&names, "\n  %s", past_key_text(&state->keys[i]).text);
+    }
+    if (count == 0) return false;
+
+    if (count > NAMED_KEYS_MAX)
+        strbuf_printf(&names, "\n  and %" PRIu32 " more", count - NAMED_KEYS_MAX);
+    const char *list = (const char *)names.data;
+    if (is_skipped) {
+        report_warning("leaving out the keys that %s:%s", reasons[verdict], list);
+    } else {
+        (void)report_error("the state is refused, because these keys %s:%s", reasons[verdict],
+                           list);
+    }
+    strbuf_clear(&names);
+    return true;
+}
+
+int past_state_check(const struct past_state *state, uint32_t skipped)
+{
+    int code = TRILITH_OK;
+    for (enum past_verdict verdict = PAST_EXPIRING; verdict <= PAST_UNDATED; verdict++) {
+        bool is_skipped = (skipped & PAST_BIT(verdict)) != 0;
+        if (report_keys(state, verdict, is_skipped) && !is_skipped) code = TRILITH_ERROR;
+    }
+    return code;
+}
+
+int past_state_read_value(const struct past_state *state, const struct past_key *key,
+                          struct trilith_response *out_response)
+{
+    const struct retry retry = retry_begin(state->cli->timeout_ms);
+    enum trilith_status status;
+    do {
+        status = trilith_get_version(state->cli->client, key->key, key->key_bytes,
+                                     key->choice.revision, out_response);
+    } while (retry_again(&retry, status, out_response));
+    if (status == TRILITH_OK) return TRILITH_OK;
+
+    /* A missing index means that the version is gone, and not that the key was absent. */
+    return cli_report(out_response, status == TRILITH_NOT_FOUND ? TRILITH_ERROR : status,
+                      past_key_text(key).text);
+}
