@@ -30,6 +30,7 @@ nav:
       - Examples, and C: source/examples/README.md
       - Rules of all libraries: libraries.md
       - Watches, locks and leases: watches.md
+      - Versions of keys: versions.md
       - etcd's API: etcd.md
   - Guides for operators:
       - Production checklist: operations/checklist.md
