@@ -37,7 +37,7 @@ def test_help_lists_the_verbs_and_their_own_options():
         assert own == offline("help", verb) and f"\n  {verb} " in own
         assert verb in short.split()
         assert max(map(len, (short + text + own).splitlines())) < 80, own
-    assert options_of(offline("get", "--help")) == {"--consistency", "--at"}
+    assert options_of(offline("get", "--help")) == {"--consistency", "--at", "--revision"}
     assert offline("--help", "put", "k") == offline("put", "--help")
     assert options_of(offline("log", "--help")) == {"--group", "--from", "--limit", "--all"}
     assert (

@@ -17,6 +17,7 @@ SUGGESTIONS = {
     "trilith ev": "events",
     "trilith secret ": "wait",
     "trilith hi": "history",
+    "trilith versions ": "keep list changes revert purge",
     "trilith im": "import",
     "trilith export ": "",
     "trilith -o json ge": "get",
@@ -84,6 +85,11 @@ COMMANDS = [
     "reshard 2",
     "export f",
     "history k",
+    "versions keep p",
+    "versions list",
+    "versions changes p",
+    "versions revert k",
+    "versions purge k",
     "import f",
     "log show",
     "log verify",
@@ -182,7 +188,7 @@ def options():
         for name, has_value in re.findall(r"(--[a-z0-9-]+)(=?)", usage)
         if name not in COMMON_OPTIONS
     }
-    assert len(found) == 81
+    assert len(found) == 85
     return found
 
 
