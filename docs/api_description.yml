@@ -40,6 +40,7 @@ tags:
   - name: values
   - name: watches
   - name: leases
+  - name: versions
   - name: lists
   - name: key-value-store
   - name: kvs
@@ -387,6 +388,166 @@ paths:
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '507': {$ref: '#/components/responses/Error'}
+
+  /v1/version-rules:
+    get:
+      operationId: listVersionRules
+      tags: [versions]
+      summary: Returns the rules of lasting versions that cover a prefix or lie within it; see docs/versions.md
+      parameters:
+        - {name: prefix, in: query, description: The token must be able to read all keys with this prefix, schema: {type: string}}
+      responses:
+        '200': {$ref: '#/components/responses/VersionRules'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+    post:
+      operationId: advanceVersionClocks
+      tags: [versions]
+      summary: Advances the clock of every tablet, and returns the rules; no later version gets a time below time_us
+      parameters:
+        - {name: prefix, in: query, description: The token must be able to read all keys with this prefix, schema: {type: string}}
+      responses:
+        '200': {$ref: '#/components/responses/VersionRules'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+    put:
+      operationId: setVersionRule
+      tags: [versions]
+      summary: Sets a rule, or removes it and its versions
+      description: >-
+        The status is 409 rule_conflict if the prefix overlaps another rule, if there are 32 rules, or if the rule is still
+        being removed. Repeat the request after any other failure, because it may have reached only some tablets.
+      parameters:
+        - {name: prefix, in: query, required: true, allowEmptyValue: true, schema: {type: string, maxLength: 480}}
+        - {name: count, in: query, required: true, description: 'The versions of each key, at least 2; 0 removes the rule', schema: {type: integer, minimum: 0, maximum: 100}}
+        - {name: deleted_for, in: query, description: The seconds for which a deleted key keeps its versions, schema: {type: integer, minimum: 1, maximum: 315360000, default: 2592000}}
+      responses:
+        '200':
+          description: Every tablet has the rule; its state shows when the existing keys are recorded
+          content:
+            application/json:
+              schema: {type: object, additionalProperties: false}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Error'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
+
+  /v1/versions:
+    get:
+      operationId: scanVersions
+      tags: [versions]
+      summary: Returns a page of the indexes of lasting versions in the order of their keys, including deleted keys
+      parameters:
+        - {name: prefix, in: query, description: Only keys with this prefix, schema: {type: string}}
+        - {name: start, in: query, description: The start of the range (inclusive), schema: {type: string}}
+        - {name: end, in: query, description: The end of the range (exclusive), schema: {type: string}}
+        - {name: after, in: query, description: The next field of the previous page, schema: {type: string}}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+      responses:
+        '200':
+          description: Each page is read at its own moment, and may have fewer items than the limit. next is null on the last page.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items, next, count]
+                properties:
+                  items:
+                    type: array
+                    items: {$ref: '#/components/schemas/VersionIndex'}
+                  next: {type: string, nullable: true}
+                  next_encoding: {type: string, enum: [base64]}
+                  count: {type: integer, format: int64}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+    delete:
+      operationId: purgePrefix
+      tags: [versions]
+      summary: Deletes the earlier values of all keys with a prefix; their indexes remain
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string, minLength: 1}}
+      responses:
+        '200': {$ref: '#/components/responses/Purged'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+
+  /v1/versions/{key}:
+    parameters:
+      - name: key
+        in: path
+        required: true
+        description: The rest of the path, as in /v1/kv. Each operation also accepts the form /v1/versions?key=KEY.
+        schema: {type: string, minLength: 1}
+    get:
+      operationId: getVersions
+      tags: [versions]
+      summary: Returns the index of a key's lasting versions, or the value of one version
+      parameters:
+        - {name: revision, in: query, description: Asks for the value of exactly this version, schema: {type: integer, format: int64, minimum: 1}}
+      responses:
+        '200':
+          description: The index; with revision, the value with the Content-Type that it was stored with
+          headers:
+            ETag: {description: The revision of the value, schema: {type: string}}
+            Content-Security-Policy: {description: Keeps a browser from running the value, schema: {type: string, enum: [sandbox]}}
+            X-Content-Type-Options: {description: Makes a browser obey the Content-Type of the value, schema: {type: string, enum: [nosniff]}}
+            Cross-Origin-Resource-Policy: {description: Keeps other pages from embedding the value, schema: {type: string, enum: [same-origin]}}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/VersionIndex'}
+            application/octet-stream:
+              schema: {type: string, format: binary}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '410': {$ref: '#/components/responses/Error'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+    delete:
+      operationId: purgeKey
+      tags: [versions]
+      summary: Deletes the earlier values of a key, or all values of a deleted key; its index remains
+      responses:
+        '200': {$ref: '#/components/responses/Purged'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
 
   /v1/leases:
     post:
@@ -3355,6 +3516,37 @@ components:
       content:
         application/json:
           schema: {type: object, additionalProperties: false}
+    VersionRules:
+      description: The rules
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [rules, time_us]
+            properties:
+              rules:
+                type: array
+                items:
+                  type: object
+                  required: [prefix, count, deleted_for, state]
+                  properties:
+                    prefix: {type: string}
+                    prefix_encoding: {type: string, enum: [base64]}
+                    count: {type: integer, description: The versions of each key; 0 while the rule is being removed}
+                    deleted_for: {type: integer, description: The seconds for which a deleted key keeps its versions}
+                    state: {type: string, enum: [building, ready, removing, incomplete, clock_set_back]}
+                    horizon_us: {type: integer, format: int64, description: The first time whose state is known; only if the rule is ready}
+                    horizon_revision: {type: integer, format: int64, description: The first revision whose state is known; only if the rule is ready and there are no shards}
+              time_us: {type: integer, format: int64, description: The lowest clock of all tablets}
+    Purged:
+      description: The values were deleted; the request is safe to repeat
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [purged]
+            properties:
+              purged: {type: integer, format: int64, description: The number of values}
     ShardRetry:
       description: There is no quorum, or the change is still in progress
       headers:
@@ -3737,6 +3929,33 @@ components:
         next: {type: string, nullable: true}
         next_encoding: {type: string, enum: [base64]}
         count: {type: integer, format: int64}
+    VersionIndex:
+      type: object
+      description: The lasting versions of a key. Times are Unix times in microseconds.
+      required: [key, first_us, first_revision, versions]
+      properties:
+        key: {type: string}
+        key_encoding: {type: string, enum: [base64]}
+        first_us: {type: integer, format: int64, description: The time of the key's first version ever}
+        first_revision: {type: integer, format: int64, description: The revision of that version}
+        purged_us: {type: integer, format: int64, description: The time of the last purge}
+        purged_by: {type: string, description: The author of the last purge}
+        versions:
+          type: array
+          description: Newest first
+          items:
+            type: object
+            required: [revision, time_us, change]
+            properties:
+              revision: {type: integer, format: int64}
+              time_us: {type: integer, format: int64}
+              change: {type: string, enum: [put, delete, expire, touch]}
+              author: {type: string, description: The name of the token that made the change}
+              bytes: {type: integer, description: The size of the value; absent for delete and expire}
+              attempt_us: {type: integer, format: int64, description: Equal in all parts of a transaction across tablets}
+              expires: {type: boolean, description: The version had a TTL or a lease}
+              purged: {type: boolean, description: The value is gone}
+              adopted: {type: boolean, description: 'The key was found in this state at time_us, and the change happened earlier'}
     Log:
       type: object
       required: [group, first, last, commit, blocks, next]

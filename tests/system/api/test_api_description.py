@@ -9,6 +9,7 @@ cause, with the reason. Each operation is also sent without a token, without TLS
 Host; the file has to list exactly the resulting denials.
 """
 
+import base64
 import collections
 import copy
 import fnmatch
@@ -66,6 +67,10 @@ TOKEN_CHANGES = (
 SCHEDULE_CHANGES = ", ".join(
     f"post /v1/schedule/{action}" for action in ("claim", "record", "archived", "release", "forget")
 )
+VERSION_REQUESTS = (
+    "get /v1/version-rules, post /v1/version-rules, put /v1/version-rules, get /v1/versions, "
+    "delete /v1/versions, get /v1/versions/{key}, delete /v1/versions/{key}"
+)
 LINK_FAULTS = "post /v1/faults/fail-link, post /v1/faults/fix-link"
 OTHER_FAULTS = ", ".join(
     f"post /v1/faults/{name}"
@@ -92,6 +97,7 @@ STATUSES_NOT_TRIED = (
         "get /v1/snapshots/{id}/{number}, "
         f"{CLUSTER_CHANGES}, {RESTORE_STEPS}, {TOKEN_CHANGES}, {SCHEDULE_CHANGES}",
     ),
+    ("429", "thousands of requests would have to wait at the node", VERSION_REQUESTS),
     (
         "429",
         "the memory for clients would have to be used up",
@@ -373,6 +379,7 @@ def operations(cluster, secured, isolated):
             ask(201, "/v1/checkpoints?indexes=true", at=sharded),
             ask(503, "/v1/checkpoints", at=unformed),
         ],
+        **versions(one, unformed, full, slow, secured),
         "post /v1/leases": [
             ask(201, "/v1/leases?ttl=1000", Idempotency_Key="a lease"),
             ask(400, "/v1/leases"),
@@ -624,6 +631,62 @@ def operations(cluster, secured, isolated):
             # The node `unformed` joins a cluster last, because the other tests need a node without
             # a cluster.
             ask(202, "/v1/cluster/members", {"address": unformed.address}),
+        ],
+    }
+
+
+def versions(one, unformed, full, slow, secured):
+    """Returns the requests for lasting versions, which use the keys that begin with the byte FD."""
+    rules, indexes, prefix = "/v1/version-rules", "/v1/versions", "prefix=%FD"
+    key, long_key = indexes + "/%FDa", "k" * 4097
+    revisions = []
+
+    def write_versions():
+        assert one.put("%FDold", "").status == 201
+        for node in (one, secured):
+            assert node.request("PUT", f"{rules}?{prefix}&count=5").status == 200
+            wait_for(lambda n=node: b"ready" in n.request("GET", rules).body, 20, "the rule", node)
+        for node in (secured, one):
+            node.put("%FDa?ttl=1000", "1")
+            revisions.append(node.put("%FDa", "2").json()["revision"])
+        names = (base64.b64encode(b"\xfd%d" % i).decode() for i in range(8))
+        puts = [{"op": "put", "key": name, "key_encoding": "base64", "value": ""} for name in names]
+        assert secured.request("POST", "/v1/txn", json.dumps({"then": puts})).status == 200
+
+    def failing(path, is_write=True):
+        return [
+            ask(400, path + ("&" if "?" in path else "?") + "unknown=1"),
+            ask(414, path.replace("%FD", long_key)),
+            ask(503, path, at=unformed),
+            *([ask(504, path, at=slow)] if is_write else []),
+        ]
+
+    return {
+        "put /v1/version-rules": [
+            write_versions,
+            ask(200, f"{rules}?{prefix}&count=5&deleted_for=60"),
+            ask(409, f"{rules}?{prefix}a&count=5"),
+            ask(507, f"{rules}?{prefix}&count=5", at=full),
+            *failing(f"{rules}?{prefix}&count=5"),
+        ],
+        "get /v1/version-rules": [
+            ask(200, f"{rules}?{prefix}"),
+            *failing(f"{rules}?{prefix}", is_write=False),
+        ],
+        "post /v1/version-rules": [ask(200, f"{rules}?{prefix}"), *failing(f"{rules}?{prefix}")],
+        "delete /v1/versions/{key}": [ask(200, key, at=secured), *failing(key)],
+        "delete /v1/versions": [ask(200, f"{indexes}?{prefix}"), *failing(f"{indexes}?{prefix}")],
+        "get /v1/versions": [
+            ask(200, f"{indexes}?{prefix}&start=a&end=%FF&after=a&limit=1"),
+            *(ask(200, f"{indexes}?{prefix}", at=node) for node in (one, secured)),
+            *failing(f"{indexes}?{prefix}", is_write=False),
+        ],
+        "get /v1/versions/{key}": [
+            ask(200, key),
+            lambda: ask(200, f"{key}?revision={revisions[-1]}"),
+            ask(404, key + "bsent"),
+            ask(410, key + "?revision=1"),
+            *failing(key, is_write=False),
         ],
     }
 
