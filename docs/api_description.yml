@@ -4042,7 +4042,7 @@ components:
         op:
           type: string
           enum: [put, delete, append, list_append, incr, txn, mark, load, seal, touch, grant, renew, revoke, tick, delete_range,
-                 compact, prepare, decide, finish, resolve, forget, hold, release, genesis, configuration]
+                 compact, prepare, decide, finish, resolve, forget, hold, release, rule, sweep, purge, genesis, configuration]
         ttl: {$ref: '#/components/schemas/Ttl'}
         lease: {$ref: '#/components/schemas/LeaseId'}
         stamp_us: {type: integer, format: int64, description: The time of the lease clock}
@@ -4403,6 +4403,7 @@ components:
         chain_hash: {type: string, description: 'Only for a caller with the right admin, which includes a caller without a token on an open node'}
         rows_digest: {type: string, description: Only for a caller with the right admin}
         records_digest: {type: string, description: Only for a caller with the right admin}
+        versions_digest: {type: string, description: Only for a caller with the right admin}
         digests: {type: string, enum: [agree, differ, diverged], description: 'The result of comparing digests of the state with the other replicas. With agree, no difference was found. With differ, the members in differing have another state than this node. With diverged, this node differs from most replicas, and returns 503 diverged for everything except the status resources'}
         differs_at: {type: integer, description: The first index that differs; absent if the digests agree}
         differing:
