@@ -81,7 +81,7 @@ static const char archive_notes[] =
     "--archive, or with --until for the state of an earlier time.";
 
 static const char versions_notes[] =
-    "A rule makes the last versions of each key last, whatever else is written.\n"
+    "A rule keeps the last versions of each key, whatever else is written.\n"
     "`trilith history KEY` lists them, and `trilith get KEY --revision N` prints\n"
     "one. `trilith export --versions` writes a past state of a whole prefix.\n"
     "Versions are no audit log, because further writes displace them.";

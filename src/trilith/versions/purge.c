@@ -55,5 +55,7 @@ int cli_versions_purge(struct cli *cli)
         (void)report_error("some of the values may have been purged; repeat the command");
     if (root != NULL) print_result(cli, root);
     json_decref(root);
-    return code;
+
+    /* Only a node that is too old responds with 404, which does not mean that nothing is kept. */
+    return code == TRILITH_NOT_FOUND ? TRILITH_ERROR : code;
 }

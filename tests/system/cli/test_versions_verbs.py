@@ -436,6 +436,22 @@ def test_value_that_vanishes_is_neither_written_nor_exported():
         assert expect(1, "compacted", [node], *EXPORT).stdout == b""
 
 
+def test_keep_waits_until_the_rule_is_ready():
+    states = []
+    keep = ("versions", "keep", "p/", "--count=5")
+    with fake_node([], lambda node: READY | {"state": states.pop(0) if states else final}) as node:
+        handler = node.server.RequestHandlerClass
+        handler.do_PUT = handler.do_GET
+        final = "building"
+        expect(0, "still recording", [node], *keep, "--no-wait")
+        expect(5, "resumes the wait", [node], *keep, "--timeout=2s")
+        final = "incomplete"
+        expect(1, "repeat", [node], *keep)
+        states, final = 4 * ["building"], "ready"
+        expect(0, "Keeping 5", [node], *keep)
+        assert not states
+
+
 def test_author_stays_text():
     author = "\x1b[2J\n\x9bann"
     index = index_of("p/a", (6, {"author": author})) | {"purged_us": 1, "purged_by": author}
