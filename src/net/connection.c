@@ -16,8 +16,6 @@
 #include <stdlib.h>
 #include <sys/socket.h>
 
-#define TCP_KEEPALIVE_S 1
-
 static void lane_check(const struct lane *lane)
 {
     TL_ASSERT(lane->count <= PUMP_QUEUE_FRAMES_MAX);
@@ -527,19 +525,6 @@ static void tcp_set_options(struct peer_connection *connection)
     /* Limit the unsent bytes in the kernel's buffer. Otherwise it grows to megabytes, which take
      * seconds to send on a slow link, and which urgent frames cannot overtake. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_bytes, sizeof unsent_bytes);
-}
-
-void connection_enable_tcp_keepalive(struct peer_connection *connection)
-{
-    uv_os_fd_t fd;
-    int rc = uv_fileno((uv_handle_t *)&connection->tcp, &fd);
-    TL_ASSERT(rc == 0);
-
-    /* Errors are ignored, because Raft's timeouts also detect a dead peer. */
-    unsigned scale = transport_scale(connection->transport);
-    int interval_s = TCP_KEEPALIVE_S;
-    (void)uv_tcp_keepalive(&connection->tcp, 1, TCP_KEEPALIVE_S * (2 * scale - 1));
-    (void)setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &interval_s, sizeof interval_s);
 }
 
 /* Returns the timeout for the connection's handshake. A connection that replaces a working one gets

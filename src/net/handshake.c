@@ -172,7 +172,6 @@ static void on_hello(struct peer_connection *connection, const struct hello *hel
     }
 
     connection->formats = hello->formats;
-    if (hello->formats < FORMATS_KEEPALIVES) connection_enable_tcp_keepalive(connection);
     connection->state = CONNECTION_UP;
     connection_worked(connection);
     link_on_up(link, connection, is_successor);

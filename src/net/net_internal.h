@@ -455,10 +455,6 @@ void connection_hold_reads(struct peer_connection *connection);
 void connection_reserve(struct peer_connection *connection, size_t capacity);
 /* Sets a timer that closes the connection as lost after `timeout_ms`. */
 void connection_set_deadline(struct peer_connection *connection, uint64_t timeout_ms);
-/* Makes the kernel probe the connection while it is idle. This is only for peers that send no
- * keepalives: TCP_USER_TIMEOUT leaves time for one probe, so a single lost packet resets the
- * connection. */
-void connection_enable_tcp_keepalive(struct peer_connection *connection);
 /* Queues a frame, complete with header and checksum, for the next connection_flush(), and takes
  * ownership of it. Returns false, and drops the frame, if the queue is full. */
 bool connection_queue(struct peer_connection *connection, enum connection_lane lane,

@@ -394,14 +394,14 @@ void peer_on_probe_end(struct peer *peer, enum connection_end how)
  * are closed with it, and can therefore have longer intervals in a large cluster.
  */
 
-/* Queues a ping or its reply with a time in the future, which measures no round trip. */
-static void send_untimed(struct peer_connection *connection, enum frame_type type)
+/* Queues a ping reply with a time in the future, which measures no round trip. */
+static void send_keepalive(struct peer_connection *connection)
 {
     uint8_t never[sizeof(uint64_t)];
     put_u64(never, UINT64_MAX);
     /* A full queue has other bytes for the peer. */
     (void)connection_queue(connection, LANE_URGENT,
-                           frame_create(type, bytes_make(never, sizeof never)));
+                           frame_create(FRAME_PING_REPLY, bytes_make(never, sizeof never)));
 }
 
 /* Counts a tick, and sends a keepalive if one is due. Returns whether the link has been silent for
@@ -412,13 +412,7 @@ static bool link_tick(struct link *link)
     bool is_raft = link->class == PEER_CLASS_RAFT;
     uint32_t scale = is_raft ? 1 : transport_scale(connection->transport);
 
-    if (connection->formats < FORMATS_KEEPALIVES) {
-        /* An older peer replies to pings, but only on the Raft connection. */
-        if (!is_raft) return false;
-        if (connection->silent_ticks == PUMP_KEEPALIVE_S) send_untimed(connection, FRAME_PING);
-    } else if (++connection->idle_ticks >= PUMP_KEEPALIVE_S * scale) {
-        send_untimed(connection, FRAME_PING_REPLY);
-    }
+    if (++connection->idle_ticks >= PUMP_KEEPALIVE_S * scale) send_keepalive(connection);
     return !link_holds_back(connection) && ++connection->silent_ticks > PUMP_SILENCE_S * scale;
 }
 

@@ -17,9 +17,10 @@
 #define FORMATS_NEWEST 9u /* the version of a new cluster */
 #define FORMATS_MAX 255u  /* the largest version that the encodings can represent */
 
-#define FORMATS_REDO 8u /* the first version with redo records and partial drains in the log */
-#define FORMATS_KEEPALIVES 8u /* the first version that sends keepalives to its peers */
-#define FORMATS_AUTHORS 9u    /* the first version whose commands have a format, author and clock */
+#define FORMATS_REDO 8u    /* the first version with redo records and partial drains in the log */
+#define FORMATS_AUTHORS 9u /* the first version whose commands have a format, author and clock */
+#define FORMATS_JSON_LISTS 9u   /* the first version in which a JSON append begins a list */
+#define FORMATS_KEPT_RECORDS 9u /* the first version that evicts no idempotency record early */
 
 /* The version that a peer must know, because an upgrade must not skip a version. */
 #define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)

@@ -239,9 +239,10 @@ static const char *complete_genesis(const struct node *node, struct genesis *gen
 {
     genesis->formats = node->options.bootstrap_formats;
     for (uint32_t i = 1; i < genesis->members_count; i++) {
-        genesis->formats = TL_MIN(genesis->formats, node->bootstrap.seeds[i].formats);
+        uint8_t formats = node->bootstrap.seeds[i].formats;
+        if (formats < FORMATS_PREVIOUS) return "the version of a node of the view is too old";
+        genesis->formats = TL_MIN(genesis->formats, formats);
     }
-    if (genesis->formats < FORMATS_OLDEST) return "the version of a node of the view is too old";
     memcpy(genesis->members[0].zone, node->options.zone, sizeof node->options.zone);
     genesis->members[0].is_non_voting = node->options.is_non_voting;
     uint32_t voters_count = 0;

@@ -828,7 +828,7 @@ static void on_reply(struct node_change *change, const struct bootstrap_message 
         refuse(change, "own_address", "the address leads to this node");
     } else if (!store_id_is_zero(&message->cluster_id)) {
         check_cluster_id(change, message);
-    } else if (message->formats < node_formats(node)) {
+    } else if (message->formats < TL_MAX(node_formats(node), FORMATS_PREVIOUS)) {
         refuse(change, "old_version", "the node's version is too old for this cluster's formats");
     } else if (message->is_non_voting && node_is_sharded(node)) {
         refuse(change, "must_vote", node_join_status_text(JOIN_STATUS_MUST_VOTE));

@@ -54,10 +54,10 @@ static struct node_joiner *acquire_slot(struct node *node, const struct member *
 }
 
 /* Returns whether the joining node's software is too old: the newest data format version that it
- * supports is below the cluster's version. */
+ * supports is below the cluster's version, or below the version that peers must know. */
 static bool is_too_old(const struct node *node, const struct node_joiner *joiner)
 {
-    return joiner->formats < TL_MAX(node_formats(node), FORMATS_OLDEST);
+    return joiner->formats < TL_MAX(node_formats(node), FORMATS_PREVIOUS);
 }
 
 /* Checks that a joining node is reachable at its peer address. Returns JOIN_STATUS_NONE if it is,

@@ -98,16 +98,3 @@ Test(net_liveness, any_byte_of_a_frame_keeps_only_its_own_connection)
     expect_losses(0, 0, 1);
     buf_release(frame);
 }
-
-Test(net_liveness, an_older_peer_needs_only_to_reply_to_pings)
-{
-    for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++)
-        connection_of(low, (enum peer_class)i)->formats = FORMATS_KEEPALIVES - 1;
-    for (uint32_t round = 0; round < 3; round++) {
-        tick(low, PUMP_SILENCE_S);
-        await_byte(PEER_CLASS_RAFT);
-    }
-    expect_losses(0, 0, 0);
-    tick(low, PUMP_SILENCE_S + 1);
-    expect_losses(1, 1, 1);
-}

@@ -401,7 +401,7 @@ static unsigned option_of(struct pump *pump, enum peer_class class, int level, i
     return value;
 }
 
-Test(net_transport, only_a_peer_without_keepalives_gets_those_of_tcp)
+Test(net_transport, connections_have_a_user_timeout_and_no_tcp_keepalive)
 {
     join();
     for (enum peer_class class = 0; class < PEER_CLASSES_COUNT; class ++) {
@@ -412,16 +412,6 @@ Test(net_transport, only_a_peer_without_keepalives_gets_those_of_tcp)
                          PUMP_USER_TIMEOUT_MS);
         }
     }
-
-    world_close(TL_TAKE(&low));
-    while (high->transport.peers[0]->links[PEER_CLASS_BULK].connection != NULL) world_run_for(1);
-    int fd = world_connect(ports[1]);
-    say_hello(fd, 9, 1, 2, PEER_CLASS_BULK);
-    while (high->transport.peers[0]->links[PEER_CLASS_BULK].connection == NULL) world_run_for(1);
-    _Static_assert(FORMATS_PREVIOUS < FORMATS_KEEPALIVES, "no peer needs TCP's keepalive any more");
-    cr_assert_eq(option_of(high, PEER_CLASS_BULK, SOL_SOCKET, SO_KEEPALIVE), 1);
-    cr_assert_eq(option_of(high, PEER_CLASS_BULK, IPPROTO_TCP, TCP_KEEPINTVL), 1);
-    (void)close(fd);
 }
 
 static bool have_new_forward_connections(void *unused)

@@ -126,6 +126,38 @@ Test(node_bootstrap, two_addresses_of_one_store_are_not_formed_with)
     cluster_destroy(cluster);
 }
 
+/* Such a node could form a cluster in a format that this version reads, but its connections would
+ * be refused. */
+Test(node_bootstrap, no_cluster_is_formed_with_a_node_below_the_previous_version)
+{
+    struct cluster *cluster = cluster_create(2);
+    site_start_all(cluster);
+    struct site *site = &cluster->sites[0], *other = &cluster->sites[1];
+    struct bootstrap_message message = {.store_id = {{1}}};
+    snprintf(message.address, sizeof message.address, "%s", site->address);
+    snprintf(message.peer_address, sizeof message.peer_address, "%s", site->peer_address);
+    struct buf *question = bootstrap_message_encode(&message);
+    struct buf *reply = node_on_bootstrap(other->node, buf_bytes(question));
+    cr_assert_eq(
+        bootstrap_message_decode(bytes_skip(buf_bytes(reply), FRAME_HEADER_BYTES), &message),
+        TL_OK);
+
+    message.formats = FORMATS_PREVIOUS - 1;
+    struct buf *older = bootstrap_message_encode(&message);
+    struct bytes older_bytes = buf_bytes(older);
+    for (uint32_t i = 0; i < 3; i++) {
+        node_turn(site->node);
+        node_on_bootstrap_reply(site->node, other->peer_address, &older_bytes);
+        node_turn(site->node);
+        cluster->now_ns += CLUSTER_S;
+    }
+    cr_assert_str_eq(waits_for(site), "the version of a node of the view is too old");
+    buf_release(question);
+    buf_release(reply);
+    buf_release(older);
+    cluster_destroy(cluster);
+}
+
 Test(node_bootstrap, node_with_data_ignores_the_view)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

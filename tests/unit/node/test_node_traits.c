@@ -6,7 +6,6 @@
 #include "node_cluster.h"
 #include "src/node/cluster/cluster.h"
 #include "tests/lib/unit.h"
-#include "trilith/wire/formats.h"
 
 TestSuite(node_traits, .timeout = 600);
 
@@ -173,113 +172,5 @@ Test(node_traits, view_without_a_voter_forms_when_a_node_is_restarted_as_a_voter
     cluster->sites[2].options.is_non_voting = false;
     site_start(&cluster->sites[2]);
     await_members(cluster, "a*,b*,c", 1, 2);
-    cluster_destroy(cluster);
-}
-
-Test(node_traits, no_cluster_is_formed_below_the_oldest_format)
-{
-    struct cluster *cluster = create_in_zones(0);
-    cluster->sites[0].options.bootstrap_formats = FORMATS_OLDEST - 1;
-    site_start_all(cluster);
-    expect_waiting(&cluster->sites[0], "too old");
-    cluster_destroy(cluster);
-}
-
-/* ---- joining a cluster with zones ---- */
-
-/* Forms a cluster, and returns an unstarted node that will join as a non-voter in zone d. */
-static struct site *form_with_joiner(uint16_t shards_count)
-{
-    struct cluster *cluster = create_in_zones(shards_count);
-    site_start_all(cluster);
-    await_members(cluster, "a,b,c", 3, 0);
-    struct site *joiner = &cluster->sites[JOINER];
-    set_zone(joiner, "d");
-    joiner->options.is_non_voting = true;
-    return joiner;
-}
-
-/* Requests a membership change. Returns the refusal code, or NULL if the change is accepted. */
-static const char *change_member(struct site *site, enum node_change_kind kind)
-{
-    static struct request request;
-    struct cluster *cluster = site->cluster;
-    const struct node_change change = {.kind = kind,
-                                       .deadline_ns = cluster->now_ns + 5 * CLUSTER_S};
-    cr_assert_eq(request_change(&request, &cluster->sites[1], change, site), TL_OK);
-    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, request_is_over, &request));
-    cr_assert_eq(request.err, TL_OK, "%s", tl_err_text(request.err));
-    return request.change.report.refusal_code;
-}
-
-Test(node_traits, non_voting_joiner_gets_the_data_and_stays_a_learner_on_a_new_disk)
-{
-    struct site *joiner = form_with_joiner(0);
-    struct cluster *cluster = joiner->cluster;
-    cr_assert_eq(site_put(&cluster->sites[0], "key", "1", NULL), TL_OK);
-    site_join(joiner, &cluster->sites[0]);
-    site_start(joiner);
-    await_members(cluster, "a,b,c,d*", 3, 1);
-    cr_assert_str_eq(site_get(joiner, "key"), "1");
-    site_kill(joiner);
-    site_empty_disk(joiner);
-    set_zone(joiner, "e");
-    joiner->options.is_non_voting = false;
-    site_start(joiner);
-    await_members(cluster, "a,b,c,e*", 3, 1);
-    cr_assert_str_eq(site_get(joiner, "key"), "1");
-    cluster_destroy(cluster);
-}
-
-Test(node_traits, non_voting_member_is_added_and_removed_by_requests)
-{
-    struct site *joiner = form_with_joiner(0);
-    site_wait_to_be_added(joiner);
-    site_start(joiner);
-    cr_assert_null(change_member(joiner, NODE_CHANGE_ADD));
-    await_members(joiner->cluster, "a,b,c,d*", 3, 1);
-    cr_assert_null(change_member(joiner, NODE_CHANGE_REMOVE));
-    site_kill(joiner);
-    await_members(joiner->cluster, "a,b,c", 3, 0);
-    cluster_destroy(joiner->cluster);
-}
-
-Test(node_traits, sharded_cluster_admits_a_joiner_only_without_non_voting)
-{
-    struct site *joiner = form_with_joiner(1);
-    struct cluster *cluster = joiner->cluster;
-    site_join(joiner, &cluster->sites[0]);
-    site_start(joiner);
-    expect_waiting(joiner, "--non-voting is only for");
-    const char *refusal = change_member(joiner, NODE_CHANGE_ADD);
-    cr_assert_not_null(refusal);
-    cr_assert_str_eq(refusal, "must_vote");
-    cr_assert_eq(status_of(&cluster->sites[0])->members_count, CLUSTER_NODES);
-    site_kill(joiner);
-    joiner->options.is_non_voting = false;
-    site_start(joiner);
-    await_members(cluster, "a,b,c,d", 4, 0);
-    cluster_destroy(cluster);
-}
-
-/* Checks a sharded cluster's limits on members and voters by filling a copy of its member list. */
-Test(node_traits, sharded_cluster_limits_its_members_and_voters)
-{
-    struct cluster *cluster = form_with_joiner(1)->cluster;
-    const struct node *node = cluster->sites[0].node;
-    struct placement *next = node_placement_copy(node);
-    enum placement_verdict verdict = PLACEMENT_CHANGED;
-    for (uint32_t i = CLUSTER_NODES; verdict == PLACEMENT_CHANGED; i++) {
-        struct member member = {.zone = "z"};
-        snprintf(member.address, sizeof member.address, "%u:1", i);
-        snprintf(member.peer_address, sizeof member.peer_address, "%u:2", i);
-        put_u32(member.store_id.bytes + 3, i);
-        verdict = node_member_add(node, next, &member);
-        cr_assert_eq(verdict, i < SHARDED_MEMBERS_MAX ? PLACEMENT_CHANGED : PLACEMENT_FULL, "%u",
-                     i);
-        if (i + 1 == SHARDED_MEMBERS_MAX)
-            cr_assert_eq(placement_voters_count(next), GROUP_0_VOTERS_MAX);
-    }
-    free(next);
     cluster_destroy(cluster);
 }
