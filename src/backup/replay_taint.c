@@ -306,8 +306,8 @@ static bool is_execution_unknown(struct taint *taint, const struct command *comm
     struct record record;
     bool exists =
         get(taint, bytes_make(key, sizeof key), &value) && record_decode(value, &record) == TL_OK;
-    if (exists && time_us <= record.time_us + RECORD_KEEP_MIN_US) return false;
-    uint64_t count_max = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
+    if (exists && time_us <= record.time_us + records_keep_min_us(group)) return false;
+    uint64_t count_max = records_max_of(command);
     bool is_old_retry = exists && command->sequence <= record.sequence;
     return is_old_retry || group_state_records_count(group) + taint->table->lost_records_count >=
                                records_plain_max(count_max);

@@ -6,7 +6,7 @@
 
 /* The time that must be left to repeat a write after 429, or a quarter of a shorter timeout. */
 #define RETRY_MS_MIN 500u
-/* The minimum time for which nodes keep an idempotency key (docs/guarantees.md). */
+/* The minimum time for which even a cluster below format 9 keeps an idempotency key. */
 #define KEY_REMEMBERED_MS 30000u
 #define WRITE_IDLE_S_MAX 10u /* short enough to try three nodes in that time */
 

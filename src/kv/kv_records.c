@@ -137,7 +137,7 @@ static uint64_t age_us_of(const struct kv_apply *apply, const struct queue_item 
 static uint64_t count_excess(const struct kv_apply *apply, const struct command *command)
 {
     const struct group_state *group = &apply->group;
-    uint64_t count_max = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
+    uint64_t count_max = records_max_of(command);
     uint64_t count = group_state_records_count(group) + 1;
     uint64_t excess = count - TL_MIN(count_max, count);
     if (command->sequence != 0) return excess;
@@ -172,8 +172,8 @@ static enum tl_err evict(struct kv_apply *apply, const struct queued *oldest)
     return TL_OK;
 }
 
-/* Evicts up to RECORD_EVICT_MAX records. Records that are younger than RECORD_KEEP_US are evicted
- * only to make capacity for `newest`, which may be NULL. */
+/* Evicts up to RECORD_EVICT_MAX records. Only a group below FORMATS_KEPT_RECORDS evicts records
+ * that are younger than RECORD_KEEP_US, to make capacity for `newest`, which may be NULL. */
 static enum tl_err evict_some(struct kv_apply *apply, const struct command *newest)
 {
     for (uint32_t i = 0; i < RECORD_EVICT_MAX; i++) {
@@ -182,8 +182,8 @@ static enum tl_err evict_some(struct kv_apply *apply, const struct command *newe
         enum tl_err err = queue_find_oldest(apply, &oldest);
         if (err != TL_OK) return err;
         bool is_full = newest != NULL && count_excess(apply, newest) > 0;
-        if (age_us_of(apply, &oldest.item) <= (is_full ? RECORD_KEEP_MIN_US : RECORD_KEEP_US))
-            break;
+        uint64_t keep_us = is_full ? records_keep_min_us(&apply->group) : RECORD_KEEP_US;
+        if (age_us_of(apply, &oldest.item) <= keep_us) break;
         err = evict(apply, &oldest);
         if (err != TL_OK) return err;
     }
@@ -206,7 +206,7 @@ enum tl_err kv_records_admit(struct kv_apply *apply, const struct command *comma
     if (err != TL_OK) return err;
 
     uint64_t since_us = TL_MAX(last.item.time_us, apply->group.records_restored_us);
-    uint64_t free_us = since_us + RECORD_KEEP_MIN_US + 1;
+    uint64_t free_us = since_us + records_keep_min_us(&apply->group) + 1;
     result->status = KV_TOO_MANY_RECORDS;
     result->retry_after_us = free_us - TL_MIN(apply->time_us, free_us);
     return TL_OK;

@@ -200,11 +200,25 @@ static enum kv_status finish_append(const struct command *command, enum kv_statu
     return status;
 }
 
+/* Returns whether the append makes a list of one element. The command's format decides, because
+ * the group's format may rise between the PREPARE and the FINISH of a transaction. An empty value
+ * counts as absent, as it does in kv_value_list_append(). */
+static bool begins_list(const struct command *command, const struct kv_present *present)
+{
+    return command->format >= FORMATS_JSON_LISTS && command->value_is_json &&
+           (!present->exists || present->value.count == 0);
+}
+
 enum kv_status kv_value_append(const struct command *command, const struct kv_present *present,
                                struct kv_value *out_value)
 {
     TL_ASSERT(command->type == COMMAND_APPEND);
     *out_value = (struct kv_value){.parts_count = 0};
+    if (begins_list(command, present)) {
+        out_value->content_type = command->content_type;
+        splice(bytes_of("[]"), 1, true, command->value, out_value);
+        return finish_append(command, present->exists ? KV_REPLACED : KV_CREATED, out_value);
+    }
     if (!present->exists) {
         out_value->content_type = command->content_type;
         add_part(out_value, command->value);

@@ -742,15 +742,22 @@ static enum tl_err set_maps(struct settings *settings, struct options *options)
 }
 
 /* Checks that the idempotency records, which are rows of the table, cannot fill it on their own.
- * The HTTP server gets the same limit as the node. */
+ * The default is lowered to half of a small map, but not below RECORDS_MAX_IMPLIED. The HTTP server
+ * gets the same limit as the node. */
 static enum tl_err check_records(struct settings *settings, struct options *options)
 {
+    const struct setting *records = &settings->all[SETTING_IDEMPOTENCY_RECORDS];
+    if (records->text == NULL) {
+        uint64_t fitting_count = options->maps.table_bytes / 2 / IDEMPOTENCY_RECORD_BYTES;
+        options->node.idempotency_records = (uint32_t)TL_MIN(
+            options->node.idempotency_records, TL_MAX(fitting_count, RECORDS_MAX_IMPLIED));
+    }
+
     options->http.idempotency_records = options->node.idempotency_records;
     uint64_t bytes = (uint64_t)options->node.idempotency_records * IDEMPOTENCY_RECORD_BYTES;
     if (bytes <= options->maps.table_bytes) {
         return TL_OK;
     }
-    const struct setting *records = &settings->all[SETTING_IDEMPOTENCY_RECORDS];
     const struct setting *map = &settings->all[SETTING_MAP_SIZE];
     return settings_refuse(settings,
                            "%s: %lu records take about %llu bytes, and the table is limited to "

@@ -569,12 +569,27 @@ static void maybe_add_idempotency_key(struct generator *gen, struct command *com
     }
 }
 
+/* Commands without a format also occur after the mark, because a leader may propose them before it
+ * has applied the mark. */
+static void maybe_add_format(const struct generator *gen, struct command *command)
+{
+    static char author[AUTHOR_BYTES_MAX];
+    if (gen->model->formats < FORMATS_AUTHORS || one_in(4)) return;
+
+    memset(author, 'a' + (int)below(26), sizeof author);
+    command_set_format(command, gen->model->formats,
+                       bytes_make(author, any_number(0, sizeof author)));
+    command->clock_us = deviates(gen) ? any_number(0, COMMAND_CLOCK_US_MAX)
+                                      : TL_MIN(gen->run->time_us, COMMAND_CLOCK_US_MAX);
+}
+
 static void send_command(struct generator *gen, enum command_type type)
 {
     struct command command = {.type = type, .origin = any_number(0, UINT64_MAX)};
     command.value_bytes_max = deviates(gen) ? (uint32_t)any_number(0, UINT32_MAX) : VALUE_BYTES_MAX;
     fill_command(gen, &command);
     maybe_add_idempotency_key(gen, &command);
+    maybe_add_format(gen, &command);
     if (command.is_timed) {
         command.stamp_us = deviates(gen) ? any_number(0, gen->stamp_us) : gen->stamp_us;
         command.caller = any_caller(gen);
@@ -657,7 +672,7 @@ static enum command_type choose_type(const struct generator *gen)
 
 static void pass_time(struct generator *gen)
 {
-    uint64_t span_us = ONE_OF(1, 1000, 1000000, 10000000, RECORD_KEEP_MIN_US, RECORD_KEEP_US);
+    uint64_t span_us = ONE_OF(1, 1000, 1000000, 10000000, RECORD_KEEP_EARLY_US, RECORD_KEEP_US);
     if (one_in(200)) span_us = any_number(1, LEASE_TIME_LIMIT);
     gen->run->time_us += span_us;
     gen->stamp_us = TL_MIN(gen->stamp_us + span_us, LEASE_TIME_LIMIT - 1);

@@ -237,8 +237,10 @@ static bool is_prompt(const struct sim *sim)
 }
 
 /* Checks that a write with an Idempotency-Key does not take effect twice within the retention time
- * (invariant 41). A full table of records may forget all but its newest records earlier. */
-static void judge_effect(struct sim *sim, const struct command *command, uint64_t real_ns)
+ * (invariant 41). Below FORMATS_KEPT_RECORDS, a full table of records may forget all but its newest
+ * records earlier. */
+static void judge_effect(struct sim *sim, const struct command *command, uint64_t formats,
+                         uint64_t real_ns)
 {
     struct sim_clocks *clocks = &sim->clocks;
     bool is_first;
@@ -249,13 +251,12 @@ static void judge_effect(struct sim *sim, const struct command *command, uint64_
     struct clock_item *item = map_get(&clocks->effects, key, &is_first);
     if (!is_first) {
         sim_trace(sim, "a request takes effect again");
-        uint64_t records_max =
-            command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
+        uint64_t records_max = records_max_of(command);
         /* Writes in a client session get the shorter guarantee against duplicates, because their
          * idempotency records may be evicted before other records of the same second. */
         bool is_newest = number - item->number < records_plain_max(records_max) &&
                          (command->sequence == 0 || command->records_max == 0);
-        uint64_t keep_ns = is_newest ? KEEP_NS : KEEP_FULL_NS;
+        uint64_t keep_ns = is_newest || item->is_kept ? KEEP_NS : KEEP_FULL_NS;
         if (!is_prompt(sim)) keep_ns -= KEEP_SLACK_NS;
         uint64_t kept_ns = real_ns - TL_MIN(real_ns, item->real_ns);
         if (kept_ns < keep_ns) {
@@ -267,6 +268,7 @@ static void judge_effect(struct sim *sim, const struct command *command, uint64_
     }
     item->real_ns = real_ns;
     item->number = number;
+    item->is_kept = formats >= FORMATS_KEPT_RECORDS;
 }
 
 /* Checks that timestamps in the committed log rise at most twice as fast as real time (invariant
@@ -295,12 +297,13 @@ void clocks_on_committed(struct sim *sim, raft_group group, const struct buf *en
     judge_chain(sim, group, entry_time_us(entry), real_ns);
     struct command command;
     if (group == 0 || command_decode(entry_payload(entry), &command) != TL_OK) return;
-    const struct kv_result *result = &model_step(&sim->models[group], entry_index(entry))->result;
+    const struct model_step *step = model_step(&sim->models[group], entry_index(entry));
+    const struct kv_result *result = &step->result;
     bool is_replayed = (result->flags & KV_RESULT_REPLAYED) != 0;
     if (!command.has_idempotency_key || is_replayed || !kv_status_is_recorded(result->status)) {
         return;
     }
-    judge_effect(sim, &command, real_ns);
+    judge_effect(sim, &command, step->formats, real_ns);
 }
 
 /* Checks that the timestamps which a leader assigns to commands rise neither too fast nor too

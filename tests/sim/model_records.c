@@ -30,6 +30,12 @@ static uint64_t since_us(const struct model *model, const struct model_record *r
     return TL_MAX(queue_time_us(record), model->restored_us);
 }
 
+/* Returns the age up to which no record is evicted, even if the limit is reached. */
+static uint64_t least_age_us(const struct model *model)
+{
+    return model->formats < 9 ? RECORD_KEEP_EARLY_US : RECORD_KEEP_US;
+}
+
 /* Returns the oldest idempotency record at or after `position`. */
 static struct model_record *record_from(const struct model *model, size_t position)
 {
@@ -40,7 +46,7 @@ static struct model_record *record_from(const struct model *model, size_t positi
 /* Returns how many idempotency records must be evicted before the command can add its record. */
 static uint64_t count_evictions(const struct model *model, const struct command *command)
 {
-    int64_t limit = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
+    int64_t limit = command->records_max == 0 ? RECORDS_MAX_IMPLIED : command->records_max;
     int64_t count = (int64_t)(model->plain_count + model->sessions_count) + 1 - limit;
     if (command->sequence == 0) {
         count = TL_MAX(count, (int64_t)model->plain_count + 1 - (7 * limit + 7) / 8);
@@ -55,7 +61,7 @@ static void evict_records(struct model *model, uint64_t time_us, const struct co
     for (uint32_t i = 0; i < RECORD_EVICT_MAX && model->records_first < model->records_count; i++) {
         const struct model_record *oldest = record_from(model, model->records_first);
         bool is_old = time_us > since_us(model, oldest) + RECORD_KEEP_US;
-        bool is_young = time_us <= since_us(model, oldest) + RECORD_KEEP_MIN_US;
+        bool is_young = time_us <= since_us(model, oldest) + least_age_us(model);
         if (!is_old && (is_young || command == NULL || count_evictions(model, command) == 0)) break;
         model->records_first = (size_t)(oldest - model->records) + 1;
         if (oldest->sequence != 0) {
@@ -165,7 +171,7 @@ struct kv_result model_run_keyed(struct model *model, const struct command *comm
     if (count > 0) {
         size_t oldest = (size_t)(record_from(model, model->records_first) - model->records);
         uint64_t free_us =
-            since_us(model, record_from(model, oldest + count - 1)) + RECORD_KEEP_MIN_US + 1;
+            since_us(model, record_from(model, oldest + count - 1)) + least_age_us(model) + 1;
         uint64_t wait_us = free_us > time_us ? free_us - time_us : 0;
         return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .retry_after_us = wait_us};
     }

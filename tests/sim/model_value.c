@@ -96,7 +96,10 @@ void model_append(struct change *change)
 {
     struct bytes old = change->old == NULL ? bytes_of("") : buf_bytes(change->old->value);
     change->result.status = KV_NOT_LIST;
-    if (change->old == NULL || strcmp(change->old->content_type, JSON_TYPE) != 0) {
+    if (change->command->format >= 9 && change->command->value_is_json && old.count == 0) {
+        change->content_type = change->command->content_type;
+        add_element(change, bytes_of("[]"));
+    } else if (change->old == NULL || strcmp(change->old->content_type, JSON_TYPE) != 0) {
         join(change, old, "", "");
     } else if (change->command->value_is_json && is_array(old)) {
         add_element(change, old);

@@ -525,6 +525,7 @@ struct clock_item {
     struct hash128 key;
     uint64_t real_ns;
     uint64_t number;
+    bool is_kept; /* whether the group evicts no record early */
 };
 
 struct clock_map {

@@ -7,7 +7,7 @@ import { type Breakdown, type Pool, Response } from "./pool.js";
 const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 200;
 const RETRY_MS_MIN = 500; // The time that must be left for a retry, or a quarter of a shorter timeout.
-const RECORD_MS_MIN = 30_000; // An idempotency record lasts 60 s of log time, which can run twice as fast as real time.
+const RECORD_MS_MIN = 30_000; // The least real time for which even a cluster below format 9 keeps an idempotency record.
 
 /** The errors that are stored in the idempotency record, and therefore are the result of all attempts of a write. */
 const RECORDED = new Set(["condition_failed", "not_found", "no_lease", "not_integer", "overflow", "not_list"]);

@@ -100,6 +100,9 @@ class Keys(Base):
         self.db.put("list", "[1]", content_type="application/json", ttl=1000)
         self.db.append("list", 2, content_type="application/json")
         self.assertEqual(
+            self.db.append("rows", "[1]", content_type="application/json"), len("[[1]]")
+        )
+        self.assertEqual(
             [(item.key, item.is_folder) for item in self.db.scan(prefix="li", delimiter="s")],
             [(b"lis", True)],
         )

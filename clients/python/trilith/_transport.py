@@ -23,7 +23,7 @@ T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
 CONCURRENCY_MAX = 64  # the number of concurrent reads and writes; further ones wait
-RECORD_SECONDS = 30.0  # the least real time for which a cluster keeps an idempotency record
+RECORD_SECONDS = 30.0  # the least real time for which even a cluster below format 9 keeps a record
 ATTEMPT_SECONDS = 3.0  # the silence that ends a first attempt, which doubles with each silent node
 _ATTEMPT_SECONDS_MIN = 1.0  # the time that a healthy node may need, however short the timeout is
 _REQUEST_BYTES_MAX = 2 << 20  # the largest --max-value-size

@@ -164,7 +164,7 @@
     TIME(DEFRAG_AFTER, "defrag-after", STORAGE, node.defrag_after_ns, "10m", "0", "365d",          \
         "Rewrite a table once most of its pages have been free for this long; 0 turns this off")   \
     COUNT(IDEMPOTENCY_RECORDS, "idempotency-records", LIMITS, "N", node.idempotency_records,       \
-        "262144", "1", "16777216",                                                                 \
+        "1310720", "1", "16777216",                                                                \
         "Number of sessions and single Idempotency-Keys to remember; the largest value among the " \
         "members applies", .then = check_records)                                                  \
     TIME(REMOVE_AFTER, "remove-after", MEMBERS, node.remove_after_ns, "0", "0", "365d",            \

@@ -30,7 +30,7 @@ struct http_server_options {
     uint32_t value_bytes_max;      /* --max-value-size, 1 MiB */
     uint32_t request_bytes_max;    /* --max-request-size, 1.5 MiB, for etcd's API */
     uint32_t txn_ops_max;          /* --max-txn-ops, 128, for etcd's API */
-    uint32_t idempotency_records;  /* --idempotency-records, 262,144 */
+    uint32_t idempotency_records;  /* --idempotency-records */
     uint32_t connections_max; /* the connection limit, which leaves descriptors for other uses */
     /* --client-memory (256 MiB), the limit for incomplete bodies and unsent responses. */
     size_t held_bytes_max;

@@ -15,13 +15,16 @@
 
 #include "trilith/kv/lock_set.h"
 #include "trilith/wire/attempt.h"
+#include "trilith/wire/formats.h"
 #include "trilith/store/history.h"
 #include "trilith/store/kv_table.h"
 
-#define RECORDS_MAX_DEFAULT 262144u
+/* The limit of a command whose records_max is 0. Stored commands rely on this number. */
+#define RECORDS_MAX_IMPLIED 262144u
 /* Age after which an idempotency record may be evicted. */
 #define RECORD_KEEP_US (5ull * 60 * 1000000)
-#define RECORD_KEEP_MIN_US (60ull * 1000000) /* age below which a record is never evicted */
+/* Age after which a group below FORMATS_KEPT_RECORDS evicts a record to make space for another. */
+#define RECORD_KEEP_EARLY_US (60ull * 1000000)
 #define RECORD_EVICT_MAX 4u     /* maximum number of records that one log entry evicts */
 #define KV_ROW_COST_BYTES 2048u /* the cost of a row lookup, expressed as bytes copied */
 /* Limits on the keys that one log entry deletes for a range, a lease or expiry: their number, and
@@ -32,6 +35,20 @@
 #define KV_INTENTS_MAX 1024u
 #define KV_INTENTS_BYTES_MAX (2u * 1024u * 1024u)
 #define KV_COMMITS_MAX 8192u
+
+/* Returns the age up to which the group evicts no idempotency record. The group's format decides
+ * and not the command's, because a command without a format can follow the mark in the log, and
+ * must not evict the records of other clients. */
+static inline uint64_t records_keep_min_us(const struct group_state *group)
+{
+    return group->formats >= FORMATS_KEPT_RECORDS ? RECORD_KEEP_US : RECORD_KEEP_EARLY_US;
+}
+
+/* Returns how many idempotency records the command allows its group. */
+static inline uint32_t records_max_of(const struct command *command)
+{
+    return command->records_max == 0 ? RECORDS_MAX_IMPLIED : command->records_max;
+}
 
 /* Returns how many of a group's records may belong to plain keys. The last eighth is reserved for
  * sessions, so that a flood of plain keys does not keep other clients from beginning a session. */

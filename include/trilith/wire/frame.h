@@ -159,7 +159,7 @@ TL_MUST_CHECK enum tl_err snapshot_ack_decode(struct bytes payload, struct snaps
 struct disk_state {
     bool is_refused; /* true in a reply if the store has acknowledged more than is on its disk */
     uint64_t incarnation; /* random id of the process that reported this state */
-    uint32_t records_max; /* the process's --idempotency-records; 0 for the default */
+    uint32_t records_max; /* the process's --idempotency-records; 0 if not reported */
     uint32_t groups_count;
     raft_index last[GENESIS_GROUPS_MAX];
     raft_term term[GENESIS_GROUPS_MAX]; /* the term in each group's hard state */

@@ -186,13 +186,12 @@ bool node_disk_state_admits(const struct node *node, const struct node_peer *pee
 /* Writes into the log entry how many idempotency records (stored results of writes, for detecting
  * retries) the group may keep; every replica evicts records by the limit in the entry. The largest
  * limit of all members is used. Otherwise a node configured with a low limit would refuse writes
- * that others accept, and would make the others evict records too early. Only a full disk lowers
- * the limit, to allowed_count. */
+ * that others accept. Only a full disk lowers the limit, to allowed_count. */
 void node_stamp_records(const struct node *node, struct buf *entry, const struct command *command,
                         uint32_t allowed_count)
 {
     if (!command->has_idempotency_key || node->options.idempotency_records == 0) return;
-    uint32_t said = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
+    uint32_t said = records_max_of(command);
     uint32_t records_max = TL_MAX(said, node->options.idempotency_records);
     for (uint32_t i = 0; i < node->peers_count; i++) {
         records_max = TL_MAX(records_max, node->peers[i].records_max);

@@ -227,8 +227,12 @@ uint32_t node_group_records_allowed(const struct node_group *group, const struct
     /* At this limit a new record has to evict an old record. Plain keys get only a part of it. */
     const struct group_state *state = &group->state.group;
     uint64_t count = group_state_records_count(state);
-    if (command->sequence == 0)
+    if (command->sequence == 0) {
         count = TL_MAX(count, records_max_for_plain(count - state->sessions_count));
+    } else if (state->sessions_count < full_records_count(group->node)) {
+        /* A client that frees space must not wait minutes for a plain key's record to expire. */
+        count += full_records_count(group->node) - state->sessions_count;
+    }
     return (uint32_t)TL_MAX(count, full_records_count(group->node));
 }
 

@@ -92,6 +92,14 @@ def test_appends(cluster):
     assert b.request("POST", "/v1/kv/log?op=append", body=" two").status == 200
     assert a.get("log").body == b"one two"
 
+    assert a.put("emptied", "").status == 201
+    for key in "rows", "emptied":
+        for node, row in (b, '["ann",1]'), (c, '["bob",2]'):
+            node.request(
+                "POST", f"/v1/kv/{key}?op=append", row, {"Content-Type": "application/json"}
+            )
+        assert a.get(key).json() == [["ann", 1], ["bob", 2]]
+
 
 def test_a_write_with_an_idempotency_key_is_executed_once(cluster):
     a, b, _ = cluster.nodes

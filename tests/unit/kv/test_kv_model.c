@@ -385,7 +385,7 @@ static struct kv_result model_apply(struct model *model, size_t key_at,
     model_evict(model, now_us, plain_max);
     if (model->records_next - model->records_first >= plain_max) {
         uint64_t age_us = now_us - model->records[model->records_next - plain_max].time_us;
-        uint64_t wait_us = age_us > RECORD_KEEP_MIN_US ? 0 : RECORD_KEEP_MIN_US + 1 - age_us;
+        uint64_t wait_us = age_us > RECORD_KEEP_EARLY_US ? 0 : RECORD_KEEP_EARLY_US + 1 - age_us;
         return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .retry_after_us = wait_us};
     }
     struct model_record record = {.key = command->idempotency_key.low, .time_us = now_us};

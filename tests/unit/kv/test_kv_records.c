@@ -204,6 +204,34 @@ Test(kv_records, what_is_evicted_may_be_asked_again)
     cr_assert_eq(result.flags, 0);
 }
 
+/* The commands have no format, so this also shows that the group's format decides. */
+Test(kv_records, from_format_9_on_a_full_group_keeps_each_record_for_five_minutes)
+{
+    do_keyed(1, 2);
+    uint64_t free_us = fixture.state.group.time_us + RECORD_KEEP_US + 1;
+    do_keyed(2, 2);
+    kv_fixture_do(&fixture,
+                  &(struct command){.type = COMMAND_MARK, .format_version = FORMATS_KEPT_RECORDS});
+
+    fixture.time_us += 2 * MINUTE_US;
+    struct kv_result refused = do_keyed(3, 2);
+    cr_assert_eq(refused.status, KV_TOO_MANY_RECORDS);
+    cr_assert_eq(fixture.state.group.time_us + refused.retry_after_us, free_us);
+    cr_assert_eq(do_keyed(1, 2).flags, KV_RESULT_REPLAYED);
+
+    fixture.time_us += free_us - 2 - fixture.state.group.time_us;
+    cr_assert_eq(do_keyed(3, 2).retry_after_us, 1);
+    cr_assert_eq(do_keyed(3, 2).status, KV_CREATED);
+    cr_assert_null(stored_record(1));
+    cr_assert_not_null(stored_record(2));
+}
+
+Test(kv_records, a_stored_command_without_a_limit_keeps_its_meaning)
+{
+    cr_assert_eq(records_max_of(&(struct command){.records_max = 0}), 262144);
+}
+
+/* The fixture's group has the oldest format, which evicts records early. */
 Test(kv_records, when_full_the_oldest_goes_once_it_is_a_minute_old)
 {
     do_keyed(1, 2);

@@ -263,6 +263,55 @@ Test(kv_state, append_to_an_absent_key_creates_it)
     assert_value(&fixture, "k", "text/html", "cat");
 }
 
+static struct kv_result append_row(uint8_t format, const char *row)
+{
+    struct command command = command_of(COMMAND_APPEND, "application/json", row);
+    command.value_is_json = true;
+    command.format = format;
+    return kv_fixture_do(&fixture, &command);
+}
+
+Test(kv_state, the_first_json_append_begins_a_list)
+{
+    struct kv_result result = append_row(FORMATS_JSON_LISTS, "[\"ann\",1]");
+    cr_assert_eq(result.status, KV_CREATED);
+    cr_assert_eq(result.new_length, 11);
+    append_row(FORMATS_JSON_LISTS, "[\"bob\",2]");
+    assert_value(&fixture, "k", "application/json", "[[\"ann\",1],[\"bob\",2]]");
+}
+
+Test(kv_state, a_json_append_to_an_empty_value_begins_a_list)
+{
+    const char *const types[] = {"", "text/plain", "application/json"};
+    for (size_t i = 0; i < TL_COUNT_OF(types); i++) {
+        put(types[i], "");
+        cr_assert_eq(append_row(FORMATS_JSON_LISTS, "1").status, KV_REPLACED);
+        assert_value(&fixture, "k", "application/json", "[1]");
+    }
+}
+
+Test(kv_state, the_brackets_of_a_new_list_count_against_the_limit)
+{
+    struct command command = command_of(COMMAND_APPEND, "application/json", "123");
+    command.value_is_json = true;
+    command.format = FORMATS_JSON_LISTS;
+    command.value_bytes_max = 4;
+    cr_assert_eq(kv_fixture_do(&fixture, &command).status, KV_TOO_LARGE);
+    command.value_bytes_max = 5;
+    cr_assert_eq(kv_fixture_do(&fixture, &command).status, KV_CREATED);
+}
+
+Test(kv_state, a_json_append_without_a_format_begins_no_list_even_after_the_mark)
+{
+    kv_fixture_do(&fixture,
+                  &(struct command){.type = COMMAND_MARK, .format_version = FORMATS_JSON_LISTS});
+    append_row(0, "[1]");
+    assert_value(&fixture, "k", "application/json", "[1]");
+    put("text/plain", "");
+    append_row(0, "1");
+    assert_value(&fixture, "k", "text/plain", "1");
+}
+
 Test(kv_state, append_of_bytes_keeps_the_content_type)
 {
     put("text/plain", "cat");

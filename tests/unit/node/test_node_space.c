@@ -552,13 +552,15 @@ Test(node_space, near_the_reserve_a_touch_renews_an_expiry_but_adds_none)
     cluster_destroy(cluster);
 }
 
-/* Deletes an absent key with `count` new idempotency keys. Returns how many were executed. */
-static uint32_t delete_with_new_keys(struct site *site, uint32_t count)
+/* Deletes an absent key with `count` new idempotency keys, which begin sessions unless `sequence`
+ * is 0. Returns how many were executed. */
+static uint32_t delete_with_sequence(struct site *site, uint32_t count, uint64_t sequence)
 {
     static struct write_op write_ops[1000];
     static struct command command = {
         .type = COMMAND_DELETE, .value_bytes_max = VALUE_BYTES_MAX, .has_idempotency_key = true};
     command.key = bytes_of("a");
+    command.sequence = sequence;
     for (uint32_t i = 0; i < count; i++) {
         command.idempotency_key.low++;
         cr_assert_eq(write_op_start(&write_ops[i], site, command_encode(&command), 5 * CLUSTER_S),
@@ -574,6 +576,11 @@ static uint32_t delete_with_new_keys(struct site *site, uint32_t count)
     return executed_count;
 }
 
+static uint32_t delete_with_new_keys(struct site *site, uint32_t count)
+{
+    return delete_with_sequence(site, count, 0);
+}
+
 Test(node_space, near_the_reserve_a_new_record_replaces_an_old_record)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -587,11 +594,30 @@ Test(node_space, near_the_reserve_a_new_record_replaces_an_old_record)
     cr_assert_eq(delete_with_new_keys(site, 100), 0);
     cr_assert_eq(delete (site, "a"), TL_OK);
     cluster_pass(cluster, 61 * CLUSTER_S);
+    cr_assert_eq(delete_with_new_keys(site, 100), 0);
+    cluster_pass(cluster, 240 * CLUSTER_S);
     cr_assert_eq(delete_with_new_keys(site, 100), 100);
 
     struct node_group_status status;
     site_status(site, &status);
-    cr_assert_eq(group_state_records_count(&status.state), 5000);
+    cr_assert_leq(group_state_records_count(&status.state), 5000);
+    cluster_destroy(cluster);
+}
+
+Test(node_space, near_the_reserve_a_limited_number_of_sessions_can_still_begin)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++)
+        cluster->sites[i].options.idempotency_records = 100000;
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    leave_free(cluster, LITTLE);
+    for (uint32_t i = 0; i < 5; i++) cr_assert_eq(delete_with_new_keys(site, 1000), 1000);
+
+    leave_free(cluster, NEAR_RESERVE);
+    uint32_t begun_count = 0;
+    for (uint32_t i = 0; i < 5; i++) begun_count += delete_with_sequence(site, 1000, 1);
+    cr_assert_eq(begun_count, 4096);
+    cr_assert_eq(delete_with_new_keys(site, 100), 0);
     cluster_destroy(cluster);
 }
 

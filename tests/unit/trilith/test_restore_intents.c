@@ -7,6 +7,7 @@
 #include "rows.h"
 #include "tests/lib/unit.h"
 #include "trilith/wire/attempt.h"
+#include "trilith/wire/formats.h"
 #include "trilith/wire/lease.h"
 
 static const struct group_state state = {.revision = 40, .time_us = 7, .lease_time_us = 1000};
@@ -104,6 +105,27 @@ Test(restore_intents, the_branch_of_the_commit_record_is_executed)
     add_commit(3, TXN_ELSE);
     assert_end("a=4 b=1 c=1 e=1 g=1new ", 3, 1);
     cr_assert_eq(last_header.revision, state.revision + 1);
+}
+
+Test(restore_intents, the_format_of_the_intent_decides_whether_an_append_begins_a_list)
+{
+    for (uint64_t id = 1; id <= 2; id++) {
+        struct txn_op append = op(COMMAND_APPEND, id == 1 ? "old" : "young");
+        append.content_type = bytes_of("application/json");
+        append.value_is_json = true;
+        append.value = bytes_of("1");
+        struct buf *part = txn_encode(&(struct txn){.ops_count = {1, 0}, .ops = {&append}});
+        add(&(struct attempt_item){.kind = ENV_KEY_INTENT,
+                                   .id.nonce = id,
+                                   .home = 24,
+                                   .value_bytes_max = 100,
+                                   .format = id == 1 ? 0 : FORMATS_JSON_LISTS,
+                                   .part = buf_bytes(part)},
+            false);
+        add_commit(id, TXN_THEN);
+        buf_release(part);
+    }
+    assert_end("old=1 young=[1] ", 2, 0);
 }
 
 Test(restore_intents, a_new_key_gets_its_whole_ttl)

@@ -73,7 +73,7 @@ Test(options, address_alone_is_a_one_node_cluster_with_all_defaults)
     cr_assert_eq(options.http.value_bytes_max, 1u << 20);
     cr_assert_eq(options.http.request_bytes_max, 1536u << 10);
     cr_assert_eq(options.http.txn_ops_max, 128);
-    cr_assert_eq(options.node.idempotency_records, 262144);
+    cr_assert_eq(options.node.idempotency_records, 1310720);
     cr_assert_eq(options.http.held_bytes_max, 256u << 20);
 #ifdef TL_SMALL_MAPS
     cr_assert_eq(options.maps.table_bytes, (size_t)4 << 30);
@@ -173,9 +173,13 @@ Test(options, values_are_read)
     cr_assert_str_eq(options.data_dir, "/d");
     cr_assert_eq(options.node.log_retain_bytes, 256u << 20);
     cr_assert_eq(options.maps.table_bytes, 64u << 20);
+    cr_assert_eq(options.node.idempotency_records, 262144, "the default fits the map");
+    cr_assert_eq(options.http.idempotency_records, 262144);
     cr_assert_eq(options.http.request_timeout_ns, 500000000u);
     cr_assert_eq(options.start_timeout_ns, 0);
     cr_assert_eq(options.http.value_bytes_max, 4096);
+    cr_assert_eq(parse(A "--map-size 256MiB"), TL_OK, "%s", message);
+    cr_assert_eq(options.node.idempotency_records, 524288);
     cr_assert_eq(parse(A "--log-format json --allow-any-fs --idempotency-records 1 --shards 1 "
                          "--enable-fault-injection --list-format string"),
                  TL_OK, "%s", message);
