@@ -3826,6 +3826,7 @@ components:
                  compact, prepare, decide, finish, resolve, forget, hold, release, genesis, configuration]
         ttl: {$ref: '#/components/schemas/Ttl'}
         lease: {$ref: '#/components/schemas/LeaseId'}
+        author: {type: string, description: The name of the token that sent the command; absent for anonymous clients and below format 9}
         stamp_us: {type: integer, format: int64, description: The time of the lease clock}
         start: {type: string, description: Only for delete_range}
         start_encoding: {type: string, enum: [base64]}

@@ -171,6 +171,11 @@ static void add_command(struct text *text, struct bytes payload)
     }
 
     item_add_expiry(text, command.ttl_s, command.lease);
+    if (command.author.count > 0) {
+        text_add_string(text, ",\"author\":\"");
+        text_add_json(text, command.author); /* The names of tokens and certificates are text. */
+        text_add_string(text, "\"");
+    }
     if (command.is_timed) item_add_number(text, ",\"stamp_us\":", command.stamp_us);
     if (command.has_idempotency_key) {
         item_add_hash(text, ",\"idempotency_key_hash\":", command.idempotency_key);

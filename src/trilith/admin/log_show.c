@@ -55,16 +55,18 @@ static void add_block(struct cli_table *table, const json_t *block)
     add_subject(&subject, operation);
     cli_table_set_bytes(table, row, 5, subject.data, subject.count);
     strbuf_clear(&subject);
-    cli_table_set(table, row, 6, "%.*s", HASH_SHOWN, cli_json_text(block, "hash"));
-    cli_table_set(table, row, 7, "%.*s", HASH_SHOWN, cli_json_text(block, "previous_hash"));
-    cli_table_set(table, row, 8, "%s", cli_json_text(block, "status"));
+    const char *author = cli_json_text(operation, "author");
+    cli_table_set_bytes(table, row, 6, author, strlen(author));
+    cli_table_set(table, row, 7, "%.*s", HASH_SHOWN, cli_json_text(block, "hash"));
+    cli_table_set(table, row, 8, "%.*s", HASH_SHOWN, cli_json_text(block, "previous_hash"));
+    cli_table_set(table, row, 9, "%s", cli_json_text(block, "status"));
 }
 
 /* Prints one page as its own table, so that any number of entries can be shown. */
 static void print_page(const json_t *page)
 {
-    static const char *const heads[] = {"INDEX", "TERM", "TYPE",     "TIME",  "OP",
-                                        "KEY",   "HASH", "PREVIOUS", "STATUS"};
+    static const char *const heads[] = {"INDEX", "TERM",   "TYPE", "TIME",     "OP",
+                                        "KEY",   "AUTHOR", "HASH", "PREVIOUS", "STATUS"};
     static struct cli_table table;
     cli_table_begin(&table, heads, sizeof heads / sizeof heads[0]);
     size_t i;

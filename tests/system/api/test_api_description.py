@@ -183,6 +183,7 @@ FIELDS_NOT_SEEN = {
     "*: header Trilith-Age": "of a node that has lost its quorum",
     "*: header Trilith-Durability": "likewise",
     "RequestQueue.writes.*": "a write waits for some milliseconds",
+    "LogOperation.author": "only a secured cluster has authors, as in test_upgrade.py",
     "LogOperation.format_version": "only a cluster that an older version has formed gets a mark",
     "post /v1/cluster/upgrade 200: header Server-Timing": "likewise",
     "get /v1/leases/{lease} 200.next_encoding": "the lease would need more than 1,000 keys",

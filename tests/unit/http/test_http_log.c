@@ -59,6 +59,7 @@ static void log_begin(void)
     static uint8_t large[300];
     struct command append = {
         .type = COMMAND_APPEND, .key = bytes_of("k"), .value = bytes_make(large, sizeof large)};
+    command_set_format(&append, FORMATS_AUTHORS, bytes_of("any (\"ann\")"));
     seal(3, command_encode(&append), 3);
     const struct raft_conf conf = {
         .voters_count = 1, .voters = {0x01ab}, .outgoing_count = 1, .outgoing = {2}, .epoch = 7};
@@ -151,6 +152,8 @@ Test(http_log, operations_are_listed_without_long_values)
     const json_t *append = member(json_array_get(blocks, 3), "operation");
     cr_assert_eq(number_in(append, "value_bytes"), 300);
     cr_assert_null(json_object_get(append, "value"));
+    cr_assert_str_eq(text_in(append, "author"), "any (\"ann\")");
+    cr_assert_null(json_object_get(incr, "author"));
     json_decref(page);
 }
 
