@@ -188,13 +188,18 @@ static void compare_past_count(const struct replica *replica, struct view_reader
     const struct kv_state *state = &replica->state;
     const struct model *model = &replica->run->model;
     raft_index index = state->group.index + 1 - any_size((uint32_t)state->group.index);
+
+    /* A load adds rows without a new revision, and a scan shows the last state of a revision. */
+    uint64_t revision = model_step(model, index)->revision;
+    while (index < state->group.index && model_step(model, index + 1)->revision == revision)
+        index++;
     if (has_future_row(model, index)) return;
 
     uint64_t past_count = 0;
     struct revision_scan scan = {.start = range->start,
                                  .end = range->end,
                                  .has_no_rows = true,
-                                 .revision = model_step(model, index)->revision,
+                                 .revision = revision,
                                  .on_row = on_counted_row,
                                  .on_skipped = on_skipped,
                                  .is_time_up = is_time_up,

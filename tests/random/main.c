@@ -51,7 +51,8 @@ static void run_seed(const struct options *options, const char *dir, struct tota
     if (options->old_page_bytes != 0) page_bytes = options->old_page_bytes;
 
     struct run run = {.totals = totals};
-    run_init(&run, dir, (uint32_t)page_bytes, one_in(8) ? FORMATS_OLDEST : FORMATS_NEWEST);
+    uint64_t formats = one_in(4) ? ONE_OF(FORMATS_OLDEST, FORMATS_PREVIOUS) : FORMATS_NEWEST;
+    run_init(&run, dir, (uint32_t)page_bytes, (uint8_t)formats);
     (options->is_queue ? generate_queue : generate_mixture)(&run);
     run_finish(&run);
 }

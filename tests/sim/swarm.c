@@ -124,8 +124,9 @@ static void draw_more(struct draw *draw, struct swarm *swarm)
 static void draw_timed(struct draw *draw, struct swarm *swarm)
 {
     bool is_older = prng_chance(&draw->prng, 200000);
-    swarm->bootstrap_formats = is_older ? FORMATS_OLDEST : FORMATS_NEWEST;
     swarm->upgrade_ns = prng_below(&draw->prng, 8 * SIM_S);
+    uint64_t older = FORMATS_OLDEST + swarm->upgrade_ns % (FORMATS_NEWEST - FORMATS_OLDEST);
+    swarm->bootstrap_formats = is_older ? (uint8_t)older : FORMATS_NEWEST;
     swarm->history_bytes =
         PICK(draw, 1, 4096, 200000, SIM_HISTORY_AMPLE_BYTES, SIM_HISTORY_AMPLE_BYTES);
     swarm->watchers_count = weight(draw, 3);

@@ -162,6 +162,10 @@ static void draw_type(struct sim *sim, struct client *client, uint32_t key)
     }
     if (command->type == COMMAND_DELETE) return;
     command->value = bytes_make(client->value, make_value(sim, client));
+
+    /* The state machine relies on the flag, so the element need not be valid JSON. */
+    command->value_is_json = command->type == COMMAND_APPEND && dice % 4 == 0;
+    if (command->value_is_json) command->content_type = bytes_of("application/json");
 }
 
 /* ---- deadlines, leases and ranges ---- */
@@ -600,6 +604,18 @@ static uint64_t attempt_begin(struct sim *sim, bool may_resend)
     return sim->attempts_count;
 }
 
+/* Encodes the client's write with the format that the node knows, as the HTTP front end does. Every
+ * fourth attempt has no format, as if the node had not applied the mark yet. */
+static struct buf *encode_write(const struct client *client, const struct sim_node *node)
+{
+    struct command command = client->command;
+    if (host_has_cluster(node) && client->attempt % 4 != 0) {
+        struct bytes author = bytes_make("author", client->number % sizeof "author");
+        command_set_format(&command, node_formats(node->node), author);
+    }
+    return command_encode(&command);
+}
+
 static void send_request(struct sim *sim, struct client *client, uint32_t node)
 {
     client->attempts_count++;
@@ -644,7 +660,7 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
         client->command.origin = client->attempt;
         request->type = client->command.type;
         request->may_grow = writes_value(request->type) || request->type == COMMAND_GRANT;
-        request->entry = command_encode(&client->command);
+        request->entry = encode_write(client, &sim->nodes[node]);
         request->causal_token_us = client->command.causal_token_us;
         judgement->is_cross = is_cross(sim, &client->command);
         if (judgement->is_cross) attempt->cross_entry = command_encode(&client->command);

@@ -245,8 +245,20 @@ Test(http_kv, write_the_node_does_not_take_is_refused_at_once)
 Test(http_kv, command_is_refused_before_its_first_format)
 {
     fake.formats = command_row(COMMAND_INCR)->first_format - 1u;
-    assert_failure(request("POST", "/v1/kv/k?op=incr", "", ""), 503, "not_enabled", "not_executed");
+    struct response *response = request("POST", "/v1/kv/k?op=incr", "", "");
+    assert_failure(response, 503, "not_enabled", "not_executed");
+    cr_assert_not_null(strstr(body_of(response), "trilith upgrade finish"));
     cr_assert_null(fake.entry, "the command has reached the node");
+}
+
+Test(http_kv, a_command_gets_a_format_only_after_the_mark)
+{
+    fake.formats = FORMATS_AUTHORS - 1;
+    request("PUT", "/v1/kv/k", "", "v");
+    cr_assert_eq(fake.command.format, 0);
+    fake.formats = FORMATS_AUTHORS;
+    request("PUT", "/v1/kv/k", "", "v");
+    cr_assert_eq(fake.command.format, FORMATS_AUTHORS);
 }
 
 /* ---- reading keys ---- */

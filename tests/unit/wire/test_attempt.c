@@ -1,6 +1,7 @@
 /* Tests of the encodings of the commands, votes and stored items of cross-tablet transactions. */
 
 #include "tests/lib/unit.h"
+#include "trilith/wire/formats.h"
 #include "wire_samples.h"
 
 static bool accepts_command(struct bytes payload)
@@ -102,14 +103,20 @@ static bool accepts_intent(struct bytes value)
            TL_OK;
 }
 
+static struct buf *encode_item(const struct attempt_item *item)
+{
+    struct buf *value = buf_create(attempt_item_bytes(item));
+    attempt_item_encode(item, value->data);
+    value->count = (uint32_t)attempt_item_bytes(item);
+    return value;
+}
+
 Test(attempt, checksums_cover_an_intent_and_its_key)
 {
     struct buf *part = sample_txn();
     const struct attempt_item intent = {
         .kind = ENV_KEY_INTENT, .id = item_id, .home = 3, .index = 9, .part = buf_bytes(part)};
-    struct buf *value = buf_create(attempt_item_bytes(&intent));
-    attempt_item_encode(&intent, value->data);
-    value->count = (uint32_t)attempt_item_bytes(&intent);
+    struct buf *value = encode_item(&intent);
     cr_assert(accepts_intent(buf_bytes(value)));
     assert_refuses_prefixes(buf_bytes(value), accepts_intent);
     assert_refuses_bit_flips(buf_bytes(value), accepts_intent);
@@ -119,4 +126,56 @@ Test(attempt, checksums_cover_an_intent_and_its_key)
     cr_assert_eq(attempt_item_decode(other_key, buf_bytes(value), &item), TL_ERR_CORRUPT);
     buf_release(value);
     buf_release(part);
+}
+
+static bool accepts_item(struct attempt_item item)
+{
+    uint8_t space[ATTEMPT_KEY_BYTES];
+    struct buf *value = encode_item(&item);
+    struct attempt_item read;
+    bool is_accepted = attempt_item_decode(attempt_key_make(item.kind, item.id, space),
+                                           buf_bytes(value), &read) == TL_OK;
+    if (is_accepted) {
+        cr_assert_eq(read.format, item.format);
+        cr_assert(bytes_equal(read.author, item.author) && bytes_equal(read.part, item.part));
+    }
+    buf_release(value);
+    return is_accepted;
+}
+
+Test(attempt, an_intent_keeps_a_valid_format_and_author)
+{
+    static const uint8_t author[AUTHOR_BYTES_MAX + 1] = "ann";
+    const struct {
+        uint8_t format;
+        size_t author_bytes;
+        bool is_valid;
+    } cases[] = {
+        {0, 0, true},
+        {0, 3, false},
+        {FORMATS_AUTHORS - 1, 0, false},
+        {FORMATS_AUTHORS, 0, true},
+        {FORMATS_AUTHORS, AUTHOR_BYTES_MAX, true},
+        {FORMATS_AUTHORS, AUTHOR_BYTES_MAX + 1, false},
+        {FORMATS_NEWEST + 1, 0, false},
+    };
+    struct buf *part = sample_txn();
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        const struct attempt_item intent = {.kind = ENV_KEY_INTENT,
+                                            .id = item_id,
+                                            .home = 3,
+                                            .format = cases[i].format,
+                                            .author = bytes_make(author, cases[i].author_bytes),
+                                            .part = buf_bytes(part)};
+        cr_assert_eq(accepts_item(intent), cases[i].is_valid, "case %zu", i);
+    }
+    buf_release(part);
+}
+
+Test(attempt, a_commit_record_has_no_format)
+{
+    struct attempt_item commit = {.kind = ENV_KEY_COMMIT, .id = item_id, .writers = 2};
+    cr_assert(accepts_item(commit));
+    commit.format = FORMATS_AUTHORS;
+    cr_assert_not(accepts_item(commit));
 }

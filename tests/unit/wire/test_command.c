@@ -227,6 +227,83 @@ Test(command, fingerprint_does_not_cover_receiver_and_time)
     cr_assert(same_fingerprint(&other));
 }
 
+/* ---- the format, the author and the clock ---- */
+
+Test(command, with_an_author_it_has_the_documented_bytes)
+{
+    struct buf *payload = sample_authored_command();
+    assert_is_format_example("authored_command", buf_bytes(payload));
+    assert_refuses_prefixes(buf_bytes(payload), accepts_command);
+    assert_refuses_one_byte_more(buf_bytes(payload), accepts_command);
+    buf_release(payload);
+}
+
+Test(command, a_format_is_set_and_enabled_only_from_version_9_on)
+{
+    struct command command = sample_command_value;
+    command_set_format(&command, FORMATS_AUTHORS - 1, bytes_of("ann"));
+    cr_assert(command.format == 0 && command.author.count == 0);
+
+    command_set_format(&command, FORMATS_AUTHORS, bytes_of("ann"));
+    command.clock_us = 5;
+    cr_assert(command_is_enabled(&command, FORMATS_AUTHORS));
+    cr_assert_not(command_is_enabled(&command, FORMATS_AUTHORS - 1));
+    cr_assert_not(command_is_enabled(&command, FORMATS_NONE));
+    cr_assert(same_fingerprint(&command), "a retry must survive an upgrade");
+}
+
+Test(command, the_clock_and_the_stamp_are_set_beside_an_author_of_any_length)
+{
+    uint8_t author[AUTHOR_BYTES_MAX];
+    memset(author, 'a', sizeof author);
+    for (size_t count = 0; count <= sizeof author; count++) {
+        struct command command = sample_command_value;
+        command.is_timed = true;
+        command.ttl_s = 60;
+        command_set_format(&command, FORMATS_AUTHORS, bytes_make(author, count));
+        struct buf *entry = command_encode(&command);
+        command_set_clock(entry, count > 0 ? count : UINT64_MAX);
+        command_set_stamp(entry, 77);
+
+        struct command read;
+        cr_assert_eq(command_decode(entry_payload(entry), &read), TL_OK);
+        cr_assert_eq(command_format_of(entry_payload(entry)), FORMATS_AUTHORS);
+        cr_assert_eq(read.clock_us, count > 0 ? count : COMMAND_CLOCK_US_MAX);
+        cr_assert(read.format == FORMATS_AUTHORS && read.stamp_us == 77 && read.ttl_s == 60);
+        cr_assert(bytes_equal(read.author, command.author) && bytes_equal(read.key, command.key));
+        buf_release(entry);
+    }
+}
+
+Test(command, a_wrong_format_author_or_clock_is_refused)
+{
+    const struct {
+        size_t at;
+        uint8_t value;
+    } changes[] = {{20, 0}, {20, FORMATS_AUTHORS - 1}, {20, FORMATS_NEWEST + 1}, {21, 4}, {23, 1},
+                   {63, 4}};
+    for (size_t i = 0; i < TL_COUNT_OF(changes); i++) {
+        struct buf *payload = sample_authored_command();
+        payload->data[changes[i].at] = changes[i].value;
+        cr_assert_not(accepts_command(buf_bytes(payload)), "change %zu", i);
+        buf_release(payload);
+    }
+
+    /* These authors take their bytes from the value, so that the size is right. */
+    static const uint8_t value[AUTHOR_BYTES_MAX + 1];
+    for (uint32_t i = 0; i < 2; i++) {
+        uint8_t author_bytes = i == 0 ? 1 : sizeof value;
+        struct buf *entry = command_encode(&(struct command){.type = COMMAND_PUT,
+                                                             .format = i == 0 ? 0 : FORMATS_AUTHORS,
+                                                             .key = bytes_of("k"),
+                                                             .value = {value, author_bytes}});
+        put_u32(entry->data + ENTRY_HEADER_BYTES + 8, 0);
+        entry->data[ENTRY_HEADER_BYTES + 21] = author_bytes;
+        cr_assert_not(accepts_command(entry_payload(entry)), "%u bytes", author_bytes);
+        buf_release(entry);
+    }
+}
+
 Test(command, number_of_records_is_changed_and_nothing_else)
 {
     struct buf *entry = command_encode(&sample_command_value);

@@ -16,6 +16,7 @@ static const sample_function samples[] = {
     sample_entry,
     sample_raft_message,
     sample_command,
+    sample_authored_command,
     sample_kv_result,
     sample_row,
     sample_record,

@@ -184,6 +184,18 @@ static struct buf *payload_of(struct buf *entry)
     return payload;
 }
 
+struct buf *sample_authored_command(void)
+{
+    struct buf *entry = command_encode(&(struct command){.type = COMMAND_DELETE,
+                                                         .format = 9,
+                                                         .author = FIELD("ann"),
+                                                         .clock_us = TIME_US,
+                                                         .key = FIELD("k")});
+    struct buf *payload = buf_copy(entry_payload(entry));
+    buf_release(entry);
+    return payload;
+}
+
 struct buf *sample_command(void)
 {
     return payload_of(command_encode(&sample_command_value));

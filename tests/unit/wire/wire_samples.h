@@ -21,6 +21,7 @@
 /* Returns log entry 7 of group 1, with term 2 and a previous hash of zero. */
 struct buf *sample_entry(void);
 struct buf *sample_raft_message(void);
+struct buf *sample_authored_command(void);
 struct buf *sample_command(void); /* Returns a command without its log entry header. */
 struct buf *sample_txn(void);
 struct buf *sample_compound_txn(void);
