@@ -10,10 +10,9 @@ from lib import cluster
 from lib.cluster import run_trilith, wait_for
 
 # The Git commit of the previous version, and its format; see "A release" in CONTRIBUTING.md.
-REVISION = "573e78cd"
-OLD_FORMAT = 7
-# The programs of that version, in which trilith-backup keeps the archive.
-PROGRAMS = ("trilithd", "trilith", "trilith-backup")
+REVISION = "8df92db6"
+OLD_FORMAT = 8
+PROGRAMS = ("trilithd", "trilith")
 
 
 def run(*command, **more):
@@ -29,13 +28,13 @@ def has_history():
     return bool(shutil.which("git")) and not subprocess.call(command, stderr=subprocess.DEVNULL)
 
 
-def build_old(revision=REVISION, programs=PROGRAMS):
+def build_old(revision=REVISION):
     """Returns the directory with the programs of an earlier Git revision, and builds them
     if necessary."""
     source = cluster.ROOT
     target = os.path.join(os.path.abspath(cluster.BUILD), f"old-{revision}")
     build = os.path.join(target, "build")
-    if all(os.path.exists(os.path.join(build, name)) for name in programs):
+    if all(os.path.exists(os.path.join(build, name)) for name in PROGRAMS):
         return build
     os.makedirs(build, exist_ok=True)
     archive = os.path.join(target, "source.tar")
@@ -46,7 +45,7 @@ def build_old(revision=REVISION, programs=PROGRAMS):
     h2o = cluster.h2o_directory()
     flags = [f"--with-h2o={h2o}"] if h2o else []
     run("../configure", "--disable-dependency-tracking", "CFLAGS=-O0 -pipe", *flags, cwd=build)
-    run("make", "-s", "-j2", *programs, cwd=build)
+    run("make", "-s", "-j2", *PROGRAMS, cwd=build)
     return build
 
 

@@ -8,13 +8,17 @@ import json
 import os
 import re
 import signal
+import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import quote, unquote
 
 import pytest
 
+from lib.backup_site import finish
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.limits import at_most
-from lib.log_archive import Archiver, new_site
+from lib.log_archive import Archiver, new_site, until
 from lib.old_version import (
     OLD_FORMAT,
     REVISION,
@@ -29,6 +33,7 @@ from lib.old_version import (
 )
 from lib.secured import add_token, ask, bearer
 from lib.server_process import EXIT_DIR
+from lib.transactions import keys_on_two_nodes, tablet_of, wait_without_attempts
 from lib.upgrade_writer import Writer, increment
 
 pytestmark = [pytest.mark.needs("history"), pytest.mark.slow]
@@ -325,6 +330,94 @@ def test_tokens_work_with_both_versions(old, new_cluster):
     ).strip()
     wait_for(lambda: statuses(by_old, by_new, rotated) == {200}, 10, "all texts to be valid")
 
+    assert second.put("key", "value", bearer(add_token(first, "writer", write=["k"]))).status == 201
+    blocks = second.request("GET", "/v1/log?limit=1").json()["blocks"]
+    assert blocks[0]["operation"]["author"] == "writer"
+    head, line = expect(
+        0, "", [second], *root, "-o", "table", "log", "show", "--limit", "1"
+    ).splitlines()
+    assert line[head.index("AUTHOR") :].startswith("writer ")
+
+
+def append_row(node, key, row):
+    """Appends JSON to a key, with the row as the idempotency key."""
+    headers = {"Content-Type": "application/json", "Idempotency-Key": row}
+    return node.request("POST", f"/v1/kv/{key}?op=append", row, headers)
+
+
+def finish_upgrade(nodes):
+    wait_for(lambda: all(map(is_connected, nodes)), 10, "the connections of all members")
+    expect(0, "The upgrade is finished", nodes, "upgrade", "finish")
+
+
+def test_a_retry_spans_the_mark(old, new_cluster):
+    """The retries have a format, unlike the first attempts, and would have another effect."""
+    c = new_cluster(1, start=False)
+    [node] = c.nodes
+    start_old(c, old)
+    first = {"old": append_row(node, "old", "[1]")}
+    replace(c, [node], program("trilithd"))
+    first["mixed"] = append_row(node, "mixed", "[2]")
+    finish_upgrade(c.nodes)
+
+    for key, row in ("old", "[1]"), ("mixed", "[2]"):
+        again = append_row(node, key, row)
+        assert (again.status, again.body) == (201, first[key].body)
+        assert again.headers["Trilith-Replayed"] == "true"
+    assert append_row(node, "new", "[3]").status == 201
+
+    # The replay of the log must give each entry its original effect.
+    node.kill()
+    c.wait_ready([node.start()])
+    assert [node.get(key).body for key in ("old", "mixed", "new")] == [b"[1]", b"[2]", b"[[3]]"]
+
+
+def test_an_intent_spans_the_mark(old, new_cluster):
+    """A part that was prepared before the mark is executed by the old rules."""
+    options = ["--shards", "2", "--enable-fault-injection", "--election-timeout", "1s"]
+    c = new_cluster(6, options, start=False)
+    start_old(c, old)
+    replace(c, c.nodes, program("trilithd"))
+    c.wait_preferred_leaders()
+    (key, participant), (home_key, home) = keys_on_two_nodes(c)
+    tablet = tablet_of(participant, key)
+    shards = participant.request("GET", "/v1/cluster").json()["shards"]
+    [members] = [shard["members"] for shard in shards if home.address in shard["members"]]
+    followers = [node for node in c.nodes if node.address in members and node is not home]
+    expect(0, "", c.nodes, "leader", "transfer", "--group", "0", participant.address)
+
+    def transact(name, *keys):
+        append = {"op": "append", "value": "[1]", "content_type": "application/json"}
+        body = json.dumps({"then": [{**append, "key": each} for each in keys]})
+        return participant.request("POST", "/v1/txn", body, {"Idempotency-Key": name}, timeout=60)
+
+    def tablet_state():
+        [group] = [group for group in groups_of(participant) if group["group"] == tablet]
+        return group["intents"], group["format_version"]
+
+    def delay_followers(ms):
+        for node in followers:
+            assert (
+                node.request("POST", "/v1/faults/slow-disk", json.dumps({"ms": ms})).status == 200
+            )
+
+    # The home cannot commit its decision without these two nodes, but group 0 can commit the mark.
+    delay_followers(4000)
+    with ThreadPoolExecutor() as pool:
+        pool.submit(transact, "before", key, home_key)
+        wait_for(lambda: tablet_state() == (1, OLD_FORMAT), 10, "the intent")
+        finish_upgrade([participant])
+        wait_for(lambda: tablet_state() == (1, NEW_FORMAT), 10, "the mark after the intent")
+        delay_followers(0)
+    wait_without_attempts(c)
+    assert transact("before", key, home_key).headers["Trilith-Replayed"] == "true"
+    assert participant.get(key).body == b"[1]"
+
+    later = [quote(f"{{{each}}}later") for each in (key, home_key)]
+    assert transact("after", *map(unquote, later)).status == 200
+    assert [participant.get(each).body for each in later] == [b"[[1]]", b"[[1]]"]
+    wait_equal(c)
+
 
 def inspect(node):
     return json.loads(expect(0, "", [node], "-o", "json", "inspect", node.dir))
@@ -390,23 +483,28 @@ def test_the_old_version_restores_the_backups_of_an_unfinished_upgrade(old, new_
         assert target.nodes[0].get("n").body == b"1"
 
 
-def old_command(*words):
-    """Returns the command with which the previous version does the work of these words."""
-    verbs = {
-        ("archive", "follow"): "archive",
-        ("archive", "list"): "list",
-        ("backup", "--archive", "-"): "cat",
-    }
-    return ["trilith-backup", "--config", "backup.conf", verbs[words]]
+def test_the_old_version_refuses_the_backups_of_a_finished_upgrade(old, new_cluster, tmp_path):
+    [node] = new_cluster(1).nodes
+    assert node.put("key", "value").status == 201
+    regular, survivor = str(tmp_path / "regular"), str(tmp_path / "survivor")
+    expect(0, "Saved", [node], "backup", regular)
+    node.kill()
+    expect(0, "Saved", [node], "backup", "--dir", node.dir, survivor)
+
+    target = new_cluster(1, start=False)
+    start_old(target, old)
+    for source in (regular, survivor):
+        for words in (["verify", source], ["export", source, "-"], ["restore", source]):
+            command = [os.path.join(old, "trilith"), "-e", target.view, *words]
+            done = subprocess.run(command, capture_output=True, text=True)
+            assert done.returncode != 0 and "newer version" in done.stderr, done
+    assert target.nodes[0].put("key", "other").status == 201
 
 
 @pytest.mark.needs("zstd")
 def test_each_version_continues_and_restores_the_archive_of_the_other(old):
     with new_site(server=os.path.join(old, "trilithd")) as site:
-        new, site.programs, new_command = site.programs, old, site.command
-        site.command = lambda *words, config: (
-            old_command(*words) if site.programs == old else new_command(*words, config=config)
-        )
+        new, site.programs = site.programs, old
         site.begin().stop()
         for number, programs in enumerate((new, old, new)):
             archiver = Archiver(site)
@@ -425,10 +523,15 @@ def test_the_log_of_old_nodes_is_archived_and_replayed_across_the_mark(old):
         site.wait_recorded(site.write("old")[1])
 
         replace(site.cluster, [site.node], program("trilithd"))
-        site.write("mixed")
+        mixed_rows, mixed_time = site.write("mixed")
         assert b"is finished" in site.trilith("upgrade", "finish")
         wait_for(lambda: formats_of([site.node]) == {NEW_FORMAT}, 10, "the mark in every group")
         rows, _ = site.write("new")
 
         # The only backup has no keys, so all keys come from the segments.
         assert len(rows) == 3 and len(list(site.store.rglob("*.backup.*.manifest"))) == 1
+
+        # The old version restores the points before the mark, and refuses those after it.
+        site.programs = old
+        assert site.restored(*until(mixed_time))[0] == mixed_rows
+        assert not finish(site.start("backup", "--archive", "-"), 1, "newer version")

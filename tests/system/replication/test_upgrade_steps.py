@@ -15,8 +15,6 @@ from lib.watches import Watch
 # The nodes listen on all addresses, as they do by default.
 pytestmark = [pytest.mark.tier(3), pytest.mark.needs("history"), pytest.mark.private_network]
 
-PREVIOUS = "8df92db6"
-
 
 class Settings:
     old = ""  # a directory with the old programs, which are then not built
@@ -24,7 +22,7 @@ class Settings:
 
 @pytest.fixture(scope="module")
 def old(settings):
-    return os.path.abspath(settings.old or build_old(PREVIOUS, ("trilithd", "trilith")))
+    return os.path.abspath(settings.old or build_old())
 
 
 @pytest.mark.parametrize("is_secured", [False, True], ids=["open", "secured"])
@@ -59,6 +57,7 @@ def test_a_cluster_is_upgraded_without_a_pause(old, new_cluster, is_secured):
             restart(cluster.nodes[0], os.path.join(old, "trilithd"))
         for node in cluster.nodes:
             restart(node, program("trilithd"))
+        wait_output(cluster.nodes, [*credentials, "upgrade", "finish"], 0)
     finally:
         for writer in writers:
             writer.stop.set()

@@ -5,6 +5,10 @@ without shards and for a node with shards, the archive has a data directory, a b
 responses to some reads. The node was killed, so half of its writes are in the tables, and the other
 half must be replayed from the log. Since format 8, the last commit is only in a redo record.
 
+stored_formats/COMMIT.tar.xz has the same files from the programs of that commit. For both kinds of
+node, it also has a log archive with the rows that it must restore. The archive's only backup is
+empty, so all rows are replayed from its segments.
+
 stored_formats/too-old.tar.xz has a data directory and a backup in format 6. In `marked`, it has both
 again after an upgrade to format 7.
 """
@@ -23,9 +27,10 @@ from urllib.parse import quote
 
 import pytest
 
-from lib.backups import LOG
-from lib.cluster import ROOT, Cluster, Node, run_trilith
+from lib.backups import LOG, rows_of_export
+from lib.cluster import ROOT, Cluster, Node, program, run_trilith, wait_for
 from lib.etcd_api import Gateway, add_user
+from lib.old_version import OLD_FORMAT, build_old, groups_of, replace, wait_equal
 from lib.secured import add_token, ask, bearer, expect
 from lib.server_process import EXIT_DIR
 
@@ -39,6 +44,7 @@ pytestmark = [
 
 ARCHIVES = pathlib.Path(ROOT, "tests", "system", "stored_formats")
 CLOSED_VERSIONS = [7, 8]
+COMMITS = ["573e78cd", "8df92db6"]  # builds with the formats 7 and 8
 KINDS = {"single": [], "sharded": ["--shards", "1"]}
 TTL_S = 1_000_000_000
 ALL_ROWS = "/v1/kv"
@@ -47,6 +53,7 @@ CHANGING_FIELDS = ("ttl", "remaining", "expired", "overlap_end_ms")
 
 class Settings:
     write = False  # whether to add the archive of this build's format version to the sources
+    old = ""  # a directory with the programs of the previous version, which are then not built
 
 
 class FixedCluster(Cluster):
@@ -271,10 +278,59 @@ def unpack(name, directory):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("version", CLOSED_VERSIONS)
+@pytest.mark.parametrize("version", [*CLOSED_VERSIONS, *COMMITS])
 def test_data_of_a_closed_format_keeps_its_content(version, kind, tmp_path):
     unpack(version, tmp_path)
     check_kind(kind, tmp_path / kind)
+
+
+@pytest.mark.needs("zstd")
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("commit", COMMITS)
+def test_the_log_archive_of_an_older_build_is_restored_whole(commit, kind, tmp_path):
+    unpack(commit, tmp_path)
+    config, backup = tmp_path / "backup.conf", str(tmp_path / "restored")
+    config.write_text(f"BACKUP_DESTINATION={tmp_path / kind / 'archive'}\n")
+    done = run_trilith([], "backup", "--archive", "--backup-config", str(config), backup)
+    assert done.returncode == 0, done
+    rows = rows_of_export(run_trilith([], "export", backup, "-").stdout)
+    assert rows == json.loads((tmp_path / kind / "archived.json").read_text())
+
+
+@pytest.mark.tier(2)
+@pytest.mark.needs("history")
+def test_a_cluster_that_skipped_the_last_mark_is_upgraded(settings, tmp_path):
+    """The nodes run the previous version, but the cluster has the format before that version's."""
+    old = os.path.join(os.path.abspath(settings.old or build_old()), "trilithd")
+    unpack(OLD_FORMAT - 1, tmp_path)
+    expected = json.loads((tmp_path / "single" / "expected.json").read_text())
+
+    def formats():
+        return {group["format_version"] for node in cluster.nodes for group in groups_of(node)}
+
+    def is_finished():
+        words = "--secret-file", cluster.keys.secret_file, "upgrade", "finish"
+        return run_trilith(cluster.nodes, *words).returncode == 0
+
+    with FixedCluster("single", start=False) as cluster:
+        os.rename(tmp_path / "single" / "data", cluster.node.dir)
+        for node in cluster.node, cluster.add(cluster.node), cluster.add(cluster.node):
+            node.program = old
+            cluster.wait_ready([node.start()])
+        cluster.wait_members(cluster.nodes)
+
+        for number, path in enumerate([program("trilithd"), old, program("trilithd")]):
+            for node in cluster.nodes:
+                replace(cluster, [node], path)
+                expect(node.put(f"~{number}/{node.port}", "value"), 201)
+        assert formats() == {OLD_FORMAT - 1}
+
+        wait_for(is_finished, 10, "the end of the upgrade")
+        wait_for(lambda: formats() == {OLD_FORMAT + 1}, 10, "the mark in every group")
+        wait_equal(cluster)
+        items = expected["responses"][ALL_ROWS]["items"]
+        found = cluster.read(ALL_ROWS)["items"]
+        assert is_contained(items, found[: len(items)]) and len(found) == len(items) + 9
 
 
 def test_a_record_of_an_archive_replaces_the_stored_indexes():
