@@ -66,7 +66,8 @@ static enum tl_err read_index(struct kv_apply *apply, struct bytes env_key,
                               struct versions_key *out_key, struct kv_index *out_index)
 {
     if (versions_key_parse(env_key, out_key)) return kv_index_read(apply, out_key->key, out_index);
-    return kv_apply_corrupt(apply, "the key of a version failed its check");
+    (void)kv_apply_corrupt(apply, "the key of a version failed its check");
+    return TL_ERR_CORRUPT;
 }
 
 static struct version *newest_of(struct kv_index *index)

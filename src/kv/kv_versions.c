@@ -125,15 +125,15 @@ static void restart_sweep(struct kv_apply *apply, uint64_t not_before_us)
     kv_rules_store(apply);
 }
 
-/* Returns why the rule cannot be set, or 0. `known` is a rule that overlaps it, or NULL. */
+/* Returns why the rule cannot be set, or RULE_FITS. `known` is a rule that overlaps it, or NULL. */
 static enum rule_conflict find_conflict(const struct version_rules *rules,
                                         const struct version_rule *known,
                                         const struct version_rule *rule)
 {
     if (known == NULL)
-        return rule->count > 0 && rules->count == VERSION_RULES_MAX ? RULES_ARE_FULL : 0;
+        return rule->count > 0 && rules->count == VERSION_RULES_MAX ? RULES_ARE_FULL : RULE_FITS;
     if (known->count == 0 && rule->count > 0) return RULE_IS_BEING_REMOVED;
-    return bytes_equal(known->prefix, rule->prefix) ? 0 : RULE_OVERLAPS;
+    return bytes_equal(known->prefix, rule->prefix) ? RULE_FITS : RULE_OVERLAPS;
 }
 
 void kv_rule_set(struct kv_apply *apply, const struct command *command, struct kv_result *result)
@@ -146,7 +146,7 @@ void kv_rule_set(struct kv_apply *apply, const struct command *command, struct k
     struct version_rule *known = at < rules->count ? &rules->all[at] : NULL;
 
     result->rule_conflict = find_conflict(rules, known, &rule);
-    if (result->rule_conflict != 0) {
+    if (result->rule_conflict != RULE_FITS) {
         result->status = KV_CONDITION_FAILED;
     } else if (known != NULL) {
         result->status = KV_REPLACED;

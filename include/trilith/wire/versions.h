@@ -149,6 +149,11 @@ struct command command_of_rule(const struct version_rule *rule, uint8_t space[RU
 TL_MUST_CHECK bool rule_of_command(const struct command *command, struct version_rule *out_rule);
 
 /* The reasons why a COMMAND_RULE has the status KV_CONDITION_FAILED. */
-enum rule_conflict { RULE_OVERLAPS = 1, RULE_IS_BEING_REMOVED = 2, RULES_ARE_FULL = 3 };
+enum rule_conflict {
+    RULE_FITS = 0,
+    RULE_OVERLAPS = 1,
+    RULE_IS_BEING_REMOVED = 2,
+    RULES_ARE_FULL = 3
+};
 
 #endif

@@ -155,7 +155,7 @@ static void add_command(struct text *text, struct bytes payload)
         item_add_number(text, ",\"format_version\":", command.format_version);
     } else if (command.key.count == 0 && command_has_flag(command.type, CMD_HAS_VALUE)) {
         item_add_number(text, ",\"value_bytes\":", command.value.count);
-    } else if (command.type == COMMAND_DELETE_RANGE) {
+    } else if (command.type == COMMAND_DELETE_RANGE || command.type == COMMAND_PURGE) {
         add_range(text, command.key, command.value);
     } else if (command.type == COMMAND_COMPACT) {
         item_add_number(text, ",\"revision\":", command.compact_revision);
