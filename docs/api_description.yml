@@ -280,13 +280,14 @@ paths:
     delete:
       operationId: deleteRange
       tags: [values]
-      summary: Deletes a range of keys; a large range is deleted in several revisions
+      summary: Deletes a range of keys; a large range, and any range with shards, is deleted in several revisions
       description: An empty prefix, start or end is refused, unless all keys are requested.
       parameters:
         - {name: prefix, in: query, description: Only keys with this prefix, schema: {type: string}}
         - {name: start, in: query, description: The start of the range (inclusive), schema: {type: string}}
         - {name: end, in: query, description: The end of the range (exclusive), schema: {type: string}}
         - {name: all, in: query, description: Deletes all keys; required without a range, schema: {type: boolean}}
+        - {name: atomic, in: query, description: Refuses a deletion that would take several revisions; only without shards, schema: {type: boolean}}
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
         - $ref: '#/components/parameters/Nonce'
@@ -299,13 +300,15 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [deleted]
+                required: [deleted, atomic]
                 properties:
                   deleted: {type: integer, format: int64}
+                  atomic: {type: boolean, description: Whether the deletion was one revision}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
+        '413': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}

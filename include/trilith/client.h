@@ -439,11 +439,11 @@ struct trilith_range {
     size_t end_bytes;
 };
 
-/* Deletes the keys of a range; the response's body is {"deleted":N}. A NULL range means all keys.
- * A range without bounds, or with a bound of 0 bytes that is not NULL, is TRILITH_USAGE, so that an
- * empty string cannot widen the range by accident.
- * A large range is deleted in several revisions, and needs a long timeout. After TRILITH_UNKNOWN,
- * some keys may be deleted. Only the idempotency key of the options is used. */
+/* Deletes the keys of a range; the response's body is {"deleted":N,"atomic":BOOLEAN}. A NULL range
+ * means all keys. A range without bounds, or with a bound of 0 bytes that is not NULL, is
+ * TRILITH_USAGE, so that an empty string cannot widen the range by accident. A large range is
+ * deleted in several revisions, and needs a long timeout. After TRILITH_UNKNOWN, some keys may be
+ * deleted. Only the idempotency key of the options is used. */
 enum trilith_status trilith_delete_range(struct trilith_client *client,
                                          const struct trilith_range *range,
                                          const struct trilith_write_options *options,

@@ -40,7 +40,11 @@ pytestmark = [pytest.mark.needs("history"), pytest.mark.slow]
 
 NEW_FORMAT = OLD_FORMAT + 1
 # The requests that need NEW_FORMAT, as (method, path, body). They must be safe to repeat.
-NEW_REQUESTS = []
+NEW_REQUESTS = [
+    ("PUT", "/v1/version-rules?prefix=kept/&count=2", None),
+    ("POST", "/v1/version-rules", None),
+    ("DELETE", "/v1/versions?prefix=kept/", None),
+]
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
 OUTAGE_S = 5  # the longest time that a write may take while nodes are restarted
 # The seconds for which old and new versions run together. This exceeds the 10 s after which a
@@ -147,6 +151,7 @@ def check_mixed(c, upgraded):
         node.address: NEW_FORMAT if node in upgraded else OLD_FORMAT for node in c.nodes
     }
     check_new_requests_refused(new)
+    assert new.request("GET", "/v1/versions").json()["items"] == []
     check_kept_expiry(new, old)
     expect(0, f"already uses formats {OLD_FORMAT}", [old], "upgrade", "finish")
     expect(1, "runs an older one (old_version", [new], "upgrade", "finish")

@@ -125,6 +125,7 @@ def write_data(cluster, kind, name):
     """Writes keys below `name`. Returns the paths of reads that show these writes, and a token that
     may read the keys."""
     node = cluster.node
+    expect(node.request("PUT", f"/v1/version-rules?prefix={name}/&count=3"), 200)
     expect(node.put(f"{name}/large", bytes(range(256)) * 40, {"Content-Type": "image/png"}), 201)
     expect(node.put(f"{name}/expiring?ttl={TTL_S}", "soon"), 201)
     for sequence in "1", "2", "2":
@@ -173,7 +174,9 @@ def write_data(cluster, kind, name):
     cluster.trilith("token", "add", f"{name}-backup", "--backup", "--expires", "90d")
     add_token(node, name, read=[f"{name}/"])
     token = cluster.trilith("token", "rotate", name, "--overlap", "1h")
-    return [f"/v1/leases/{lease}", f"{ALL_ROWS}?at={position}"], token
+    expect(node.request("DELETE", f"/v1/versions/{name}/count"), 200)
+    versions = f"/v1/versions?prefix={name}/"
+    return [f"/v1/leases/{lease}", f"{ALL_ROWS}?at={position}", versions], token
 
 
 def undo_last_commit(data_dir):
