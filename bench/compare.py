@@ -7,6 +7,7 @@ server. Ratios are to the first side.
                     (default: this build)
   keyed[@BUILD]     the same, with a new Idempotency-Key for each put instead of sessions
   keyless[@BUILD]   the same, without Idempotency-Key
+  versioned         the same as trilith, with a rule that keeps 20 versions of each key
   single[@BUILD]    one node: HTTP and log without replication
   secured[@BUILD]   three nodes with a secret: TLS on both ports, and a stored token
   grpc[@BUILD]      three nodes, accessed with the same gRPC client as etcd
@@ -193,6 +194,13 @@ class Trilith:
         self.cluster.__exit__(None, None, None)
 
 
+class Versioned(Trilith):
+    def start(self, aged: tuple[int, int] | None = None) -> None:
+        super().start(aged)
+        response = self.cluster.leader().request("PUT", "/v1/version-rules?prefix=&count=20")
+        assert response.status == 200, response
+
+
 class Keyed(Trilith):
     options = ("--idempotency", "key")
 
@@ -332,6 +340,7 @@ KINDS = {
     "trilith": Trilith,
     "keyed": Keyed,
     "keyless": Keyless,
+    "versioned": Versioned,
     "single": functools.partial(Trilith, count=1),
     "secured": functools.partial(Trilith, secured=True),
     "grpc": Grpc,

@@ -409,6 +409,7 @@ ON_REQUEST = [
     Step("bench-scale", f"{IN_MEMORY}bench/scale_cost.py"),
     Step("bench-timing", "bench/timing.py", after=("build-old",)),
     Step("bench-transactions", pytest("transactions", MEASURE)),
+    Step("bench-versions", "bench/versions.py"),
     # With -s, the workers of `-n` would lose their figures.
     Step(
         "bench-volumes",

@@ -80,6 +80,7 @@ OTHER_FAULTS = ", ".join(
 ETCD_ROUTES = ("/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")
 # The documented HTTP statuses that the test cannot cause, as (status, reason, operations).
 STATUSES_NOT_TRIED = (
+    ("413", "the range would need 30,000 keys, as in test_atomic_deletion.py", "delete /v1/kv"),
     (
         "404",
         "the node would have to be a member of a sharded cluster, and of no shard",
@@ -356,7 +357,7 @@ def operations(cluster, secured, isolated):
         ],
         "delete /v1/kv": [
             ask(200, "/v1/kv?prefix=none&start=%FE&end=%FF", Idempotency_Key="a range"),
-            ask(200, "/v1/kv?prefix=%FF2"),
+            ask(200, "/v1/kv?prefix=%FF2&atomic=true"),
             ask(200, "/v1/kv?all=true", at=sharded),
             ask(400, "/v1/kv"),
             ask(414, "/v1/kv?prefix=" + long_key),

@@ -197,3 +197,11 @@ def test_auth_enable_fails_while_every_certificate_has_keys(site):
         admin.must("enable")
         admin.must("user_grant", user="any", role="root")
         expect_error(admin.call("enable"), PRECONDITION)
+
+
+def test_the_author_of_a_write_includes_the_common_name(site):
+    site.trust_all()
+    assert site.node.request("PUT", "/v1/version-rules?prefix=any&count=2").status == 200
+    assert site.rights("/CN=web-7") == ["any"]
+    [version] = site.node.request("GET", "/v1/versions/any").json()["versions"]
+    assert version["author"] == "any (web-7)"

@@ -20,6 +20,7 @@ import pytest
 
 from lib.cluster import Cluster, program, wait_for
 from lib.memory import evict, loop_faults, read_bytes, stop_all, table_files, wait_logs_verified
+from lib.old_version import terms_of
 
 pytestmark = [
     pytest.mark.slow,
@@ -29,6 +30,7 @@ pytestmark = [
 
 TAGS, ROWS_PER_TAG = 400, 100
 KEYS = 450  # the number of keys that each test reads or writes
+WHOLE_KEYS = 30_000  # the most keys that one revision deletes
 GET_BYTES_MAX = 3 * mmap.PAGESIZE
 # The event loop is allowed FAULTS_SLACK major page faults, plus one for every 20 reads of a key or
 # of RUN_BYTES of sequential data. Counting pages instead of reads would let the kernel's read-ahead
@@ -397,6 +399,19 @@ def test_expiring_keys_are_prefetched(table):
     table.each(table.get, keys)
 
 
+@pytest.mark.parametrize("filled_table", ["plain"], indirect=True)
+def test_the_deletion_of_a_whole_range_is_prefetched(table):
+    keys = [f"whole/{n:05}" for n in table.random.sample(range(WHOLE_KEYS), WHOLE_KEYS)]
+    for first in range(0, WHOLE_KEYS, 1000):
+        ops = [{"op": "put", "key": key, "value": "v" * 300} for key in keys[first : first + 1000]]
+        table.write(table.nodes[0], "POST", "/v1/txn", json.dumps({"then": ops}))
+    with table.measured():
+        terms = terms_of(table.nodes)
+        response = table.write(table.nodes[0], "DELETE", "/v1/kv?prefix=whole/")
+        assert response.json() == {"deleted": WHOLE_KEYS, "atomic": True}
+    print(f"cold_cache: a whole range: terms {terms} -> {terms_of(table.nodes)}")
+
+
 def test_a_range_deletion_is_prefetched(table):
     prefix = "row/{1"
     keys = [key for key in table.rows if key.startswith(prefix)]
@@ -427,3 +442,25 @@ def test_prefetching_resumes_after_idling(table):
     wait_for(
         lambda: all(a > b for a, b in zip(table.metric(FAULTS), before)), 10, f"{FAULTS} to rise"
     )
+
+
+def test_lasting_versions_are_prefetched(table):
+    """The rule is removed at the end, because other tests share the table."""
+    node, prefix = table.nodes[0], quote("row/{2")
+    keys = table.random.sample([key for key in table.rows if key.startswith("row/{2")], KEYS)
+
+    def set_rule(count, states):
+        def has_states():
+            rules = node.request("GET", "/v1/version-rules").json()["rules"]
+            return [rule["state"] for rule in rules] == states
+
+        table.write(node, "PUT", f"/v1/version-rules?prefix={prefix}&count={count}")
+        wait_for(has_states, 60, "the end of the sweep")
+
+    with table.measured():
+        set_rule(2, ["ready"])
+    table.each(table.put, keys)
+    with table.measured(len(keys)):
+        table.each(table.put, keys)
+    with table.measured():
+        set_rule(0, [])
