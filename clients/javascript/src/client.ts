@@ -16,9 +16,11 @@ import { type ConnectOptions, loadSettings } from "./settings.js";
 import { timeoutError, Transaction } from "./transaction.js";
 import { type Call, pause, Transport } from "./transport.js";
 import type {
-  CallOptions, ConditionOptions, Expiry, Integer, Item, Key, LeaseOptions, LockOptions, PutOptions, Range,
-  ReadOptions, ScanOptions, TransactOptions, Txn, TxnResult, Value, ValueOptions, WatchOptions, Written,
+  CallOptions, ConditionOptions, DeleteRangeOptions, Expiry, Integer, Item, Key, LeaseOptions, LockOptions, PutOptions,
+  Range, ReadOptions, ScanOptions, TransactOptions, Txn, TxnResult, Value, ValueOptions, VersionIndex,
+  VersionsScanOptions, WatchOptions, Written,
 } from "./types.js";
+import { readIndex, readVersion, scanIndexes } from "./versions.js";
 import { Watch } from "./watch.js";
 
 const CONFLICTS_MAX = 100;
@@ -208,9 +210,9 @@ export class Client implements Disposable {
     return count;
   }
 
-  /** Deletes the keys of a range, and returns their number. Deleting all keys needs `all`. */
-  async deleteRange(options: Range & CallOptions & { all?: boolean }): Promise<number> {
-    checkOptions(options, [...RANGE, "all", "signal"]);
+  /** Deletes the keys of a range, and returns their number. That may take several steps, except with `atomic`. */
+  async deleteRange(options: DeleteRangeOptions): Promise<number> {
+    checkOptions(options, [...RANGE, "all", "atomic", "signal"]);
     const { signal, ...query } = options;
     if (!query.all && [query.prefix, query.start, query.end].some((bound) => bound?.length === 0)) {
       throw errorOf("bad_request", "a prefix, start or end must not be empty");
@@ -235,6 +237,29 @@ export class Client implements Disposable {
     const { cluster } = this;
     await cluster.checkpoint?.catch(() => {});
     return (cluster.checkpoint ??= this.checkpoint().finally(() => (cluster.checkpoint = undefined)));
+  }
+
+  // ---- lasting versions ----
+
+  /** Returns the list of the key's lasting versions, or undefined if it has none. */
+  async versions(key: Key, options: CallOptions = {}): Promise<VersionIndex | undefined> {
+    checkOptions(options, ["signal"]);
+    return readIndex(this, toKey(key), options.signal);
+  }
+
+  /**
+   * Yields the indexes of a range in the order of their keys, including deleted keys. Each page is read when it is
+   * needed, at its own moment.
+   */
+  async *versionsScan(options: VersionsScanOptions = {}): AsyncGenerator<VersionIndex, void> {
+    checkOptions(options, [...RANGE, "limit", "signal"]);
+    yield* scanIndexes(this.bound(), options);
+  }
+
+  /** Returns the value and the content type of the version with exactly this revision, or throws a VersionNotKeptError. */
+  async getVersion(key: Key, revision: Integer, options: CallOptions = {}): Promise<Item> {
+    checkOptions(options, ["signal"]);
+    return readVersion(this, toKey(key), toInteger(revision), options.signal);
   }
 
   // ---- transactions ----

@@ -96,7 +96,7 @@ export function parseEtag(etag = ""): bigint {
 // add and remove the quotes cannot match within a string, where every quote follows a backslash.
 
 export function parseJson<T>(text: Buffer | string): T {
-  return JSON.parse(text.toString().replace(/("(?:revision|version|value)": *)(-?\d+)/g, '$1"$2"'));
+  return JSON.parse(text.toString().replace(/("(?:revision|first_revision|version|value)": *)(-?\d+)/g, '$1"$2"'));
 }
 
 function formatJson(document: object): Buffer {

@@ -35,6 +35,9 @@ export class CompactedError extends TrilithError {}
 /** The endpoints lead to another cluster than before, or a position belongs to another cluster. */
 export class ClusterChangedError extends CompactedError {}
 
+/** No value of the key with this revision is among its lasting versions. */
+export class VersionNotKeptError extends CompactedError {}
+
 /** Every attempt of `transact` has conflicted with another write. */
 export class ConflictError extends TrilithError {}
 

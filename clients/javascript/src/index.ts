@@ -3,7 +3,7 @@
 export { type Client, connect } from "./client.js";
 export {
   AccessError, ClosedError, ClusterChangedError, CompactedError, ConditionFailedError, ConflictError, LostError,
-  type Outcome, TrilithError, UnavailableError,
+  type Outcome, TrilithError, UnavailableError, VersionNotKeptError,
 } from "./errors.js";
 export type { Lease, Lock } from "./leases.js";
 export type { Mirror } from "./mirror.js";

@@ -59,6 +59,18 @@ export interface ScanOptions extends Range, ReadOptions {
   independentPages?: boolean;
 }
 
+export interface DeleteRangeOptions extends Range, CallOptions {
+  /** True to delete all keys, in place of a range. */
+  all?: boolean;
+  /** True to delete the range in one revision, or else to fail and delete nothing. */
+  atomic?: boolean;
+}
+
+export interface VersionsScanOptions extends Range, CallOptions {
+  /** The maximum number of indexes of the whole scan. */
+  limit?: number;
+}
+
 export interface WatchOptions extends Range, CallOptions {
   /** A single key, in place of a range. */
   key?: Key;
@@ -101,6 +113,39 @@ export interface Item {
 export interface Written {
   revision: bigint;
   version: bigint;
+}
+
+/** One change of a key among its lasting versions. Times are Unix times in microseconds. */
+export interface Version {
+  revision: bigint;
+  timeUs: number;
+  /** A `touch` gave a permanent key a TTL or a lease, and has the revision and the value of the version before it. */
+  change: "put" | "delete" | "expire" | "touch";
+  /** The name of the token that made the change. */
+  author?: string;
+  /** The size of the value; 0 for a deletion or an expiry. */
+  valueBytes: number;
+  /** The start of the version's transaction across tablets. */
+  attemptUs?: number;
+  /** True if the key had a TTL or a lease. */
+  hasExpiry: boolean;
+  /** True if the value can no longer be read. */
+  isPurged: boolean;
+  /** True if the key was found in this state at `timeUs`, and the change happened earlier. */
+  isAdopted: boolean;
+}
+
+/** The list of the kept versions of one key, which may be deleted by now. */
+export interface VersionIndex {
+  key: Buffer;
+  /** The versions, newest first. */
+  versions: Version[];
+  /** The time of the key's first version, which may no longer be kept. */
+  firstUs: number;
+  firstRevision: bigint;
+  /** The time of the last purge. */
+  purgedUs?: number;
+  purgedBy?: string;
 }
 
 export type Change = { previous?: Item } & (

@@ -16,7 +16,9 @@ from ._errors import (
     OutcomeUnknown,
     TrilithError,
     Unavailable,
+    VersionNotKept,
 )
+from ._versions import Version, VersionIndex
 
 __all__ = [
     "AccessDenied",
@@ -39,6 +41,9 @@ __all__ = [
     "TrilithError",
     "Unavailable",
     "Value",
+    "Version",
+    "VersionIndex",
+    "VersionNotKept",
     "Watch",
     "aio",
     "connect",

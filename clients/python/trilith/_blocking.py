@@ -17,6 +17,7 @@ from ._settings import Settings
 from ._store import Scan
 from ._thread import ClientThread
 from ._transact import Draft, Runs, Writer, check_finished
+from ._versions import VersionIndex, VersionsScan
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -160,6 +161,11 @@ def _items(client: "Client", scan: Scan) -> Iterator[Item]:
         yield from page
 
 
+def _indexes(client: "Client", scan: VersionsScan) -> Iterator[VersionIndex]:
+    while page := client._thread.run(scan.next_page):
+        yield from page
+
+
 def _awaiting(
     method: Callable[Concatenate[aio.Client, P], Awaitable[T]]
 ) -> Callable[Concatenate["Client", P], T]:
@@ -217,7 +223,10 @@ class Client:
     delete_range = _awaiting(aio.Client.delete_range)
     checkpoint = _awaiting(aio.Client.checkpoint)
     txn = _awaiting(aio.Client.txn)
+    versions = _awaiting(aio.Client.versions)
+    get_version = _awaiting(aio.Client.get_version)
     scan = _wrapping(aio.Client.scan, _items)
+    versions_scan = _wrapping(aio.Client.versions_scan, _indexes)
     watch = _wrapping(aio.Client.watch, Watch)
     mirror = _wrapping(aio.Client.mirror, Mirror)
     lease = _wrapping(aio.Client.lease, Lease)

@@ -60,6 +60,10 @@ class ClusterChanged(Compacted):
     cluster."""
 
 
+class VersionNotKept(Compacted):
+    """No value of the key with this revision is among its lasting versions."""
+
+
 class Lost(TrilithError):
     """A lock or a lease has ended, or may have ended, before its release."""
 

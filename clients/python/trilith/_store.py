@@ -17,9 +17,10 @@ from ._data import (
     target,
     value_bytes,
 )
-from ._errors import Compacted, NotFound
+from ._errors import Compacted, NotFound, VersionNotKept
 from ._http import Response
 from ._transport import Request, Transport, member
+from ._versions import VersionIndex, VersionsScan, decode_index
 from .txn import Condition, Operation, Result
 
 T = TypeVar("T")
@@ -357,18 +358,62 @@ class Store:
         start: Key | None = None,
         end: Key | None = None,
         all_keys: bool = False,
+        atomic: bool = False,
     ) -> int:
-        """Deletes the keys of a range, not necessarily in one step, and returns their number."""
+        """Deletes the keys of a range, and returns their number. That may take several steps. With
+        `atomic` it takes one revision, or else is refused and deletes nothing."""
         bounds = [bound for bound in (prefix, start, end) if bound is not None]
         if any(bounds) == all_keys or not (all_keys or all(bounds)):
             raise ValueError(
                 "delete_range needs either a prefix, start or end, none of which may be empty, "
                 "or all_keys=True"
             )
-        url = target("/v1/kv", prefix=prefix, start=start, end=end, all=all_keys)
+        url = target("/v1/kv", prefix=prefix, start=start, end=end, all=all_keys, atomic=atomic)
         return await self._transport.call(
             Request("write", "DELETE", url, member("deleted", int), attempt_seconds=_RANGE_SECONDS)
         )
+
+    async def versions(self, key: Key) -> VersionIndex | None:
+        """Returns the list of the key's lasting versions, or None if it has none."""
+        name = key_bytes(key)
+        request = Request("read", "GET", target("/v1/versions", key=name), decode_index, key=name)
+        try:
+            return await self._transport.call(request)
+        except NotFound:
+            return None
+
+    def versions_scan(
+        self,
+        *,
+        prefix: Key | None = None,
+        start: Key | None = None,
+        end: Key | None = None,
+        limit: int | None = None,
+    ) -> VersionsScan:
+        """Iterates over the indexes of a range in the order of their keys, including deleted keys.
+        Each page is read at its own moment."""
+        return VersionsScan(self._transport, limit, prefix=prefix, start=start, end=end)
+
+    async def get_version(self, key: Key, revision: int) -> Item:
+        """Returns the value and the content type of the version with exactly this revision. Raises
+        VersionNotKept if that value is not kept."""
+        # Without a revision, the node would respond with the index.
+        if not isinstance(revision, int) or isinstance(revision, bool):
+            raise TypeError(f"a revision must be an int, not {type(revision).__name__}")
+        name = key_bytes(key)
+        request = Request(
+            "read",
+            "GET",
+            target("/v1/versions", key=name, revision=revision),
+            lambda response: item_of_response(name, response.headers, response.body),
+            key=name,
+        )
+        try:
+            return await self._transport.call(request)
+        except Compacted as error:
+            if error.code == "compacted":
+                raise VersionNotKept(error.code, error.message, error.status) from None
+            raise
 
     async def checkpoint(self) -> str:
         """Returns the position of the present moment, for use as `at` in reads and as `since` in
