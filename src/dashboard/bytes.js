@@ -43,6 +43,10 @@ export function printable(raw) {
         : marked.replace(/[^ -~]/g, escape);
 }
 
+/* Returns a line of a text with escapes for deceptive characters. Indentation stays as it is. */
+export const printableLine = text =>
+    text.replace(DECEPTIVE, found => (found === "\t" ? found : printable(rawOfText(found))));
+
 const characterOf = (_, digits) => String.fromCharCode(parseInt(digits, 16));
 
 /* Reverses printable(), so that a field can name any key. */

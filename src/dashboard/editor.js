@@ -34,7 +34,7 @@ const CONFLICT = "Nothing was changed, because the key was not as this page had 
 const PERMANENT = "This key had an expiry or a lease. Create it as a key that never expires?";
 const DOWNLOAD_KEPT_MS = 60000; // A browser may ask the user before it reads the file.
 
-function conditionOf(revision) {
+export function conditionOf(revision) {
     return revision === ABSENT ? {"If-None-Match": "*"} : {"If-Match": `"${revision}"`};
 }
 
@@ -53,11 +53,11 @@ function writeRequest({key, revision, raw, isBinary, lineEnd, lease}) {
 // ---- changing ----
 
 /* The user may have opened another key while the request was under way. */
-function reportOn(key, kind, text, isUnknown) {
+export function reportOn(key, kind, text, isUnknown = false) {
     report(kind, knownState().key === key ? text : `${printable(key)}: ${text}`, isUnknown);
 }
 
-function reportFailure(key, error) {
+export function reportFailure(key, error) {
     const text = error.status === 412 ? CONFLICT : explainChange(error);
     reportOn(key, "bad", text, isOutcomeUnknown(error));
 }

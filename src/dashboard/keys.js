@@ -19,6 +19,7 @@ import {$, badge, html, say, update} from "./dom.js";
 import "./editor.js";
 import {clock, count, duration} from "./format.js";
 import {closeKey, editor, followKey, leaveKey, openKey, openedKey} from "./opened.js";
+import {followVersions} from "./versions.js";
 
 const ROWS_MAX = 25;
 const RELIST_MS_MIN = 500;
@@ -249,6 +250,7 @@ export function showKeys() {
     if (following === null) restart();
     showList();
     followKey();
+    followVersions();
 }
 
 export function hideKeys() {

@@ -18,7 +18,7 @@ const CHECKING = "Checking whether the key has changed…";
 export const ABSENT = 0; // The revision of a key that does not exist.
 export const fields = $("editor").elements;
 
-/* Dispatches "open" when a key is opened or closed. */
+/* Dispatches "open" when a key is opened or closed, and "show" when its state is shown anew. */
 export const editor = new EventTarget();
 
 const keyField = $("reader").elements.key;
@@ -69,6 +69,7 @@ let isRefused = false; // True if repeating the last read would not help.
 
 export const knownState = () => known;
 export const openedKey = () => (stage === "named" ? undefined : known.key);
+export const isKeyRead = () => stage === "read";
 export const storedState = () => theirs ?? known;
 export const losesExpiry = () => hasExpired && fields.ttl.value === "";
 export const hasUnsavedText = () => isEdited;
@@ -125,6 +126,7 @@ function show() {
     $("write").disabled = known.isBinary && known.revision !== ABSENT;
     $("delete").disabled = known.revision === ABSENT;
     $("download").disabled = storedState().revision === ABSENT;
+    editor.dispatchEvent(new Event("show"));
 }
 
 /** Shows the result of an action. A failure outlasts its cause, so it gets its time.
@@ -157,7 +159,7 @@ function fillExpiry({lease, ttl}) {
 
 /** A proxy that compresses responses turns the tag "7" into W/"7" or "7-gzip".
  * @type {(response: Response) => number} */
-function revisionOf(response) {
+export function revisionOf(response) {
     const digits = /^(?:W\/)?"(\d+)/.exec(response.headers.get("ETag") ?? "")?.[1];
     if (digits === undefined) {
         throw new Refusal(response.status, {message: "has removed the ETag header"});
@@ -317,12 +319,14 @@ export async function withPresentExpiry(state) {
 }
 
 /** Runs an action that may change the key, and then reads the key. The action resolves to the state
- * that it has produced, or to undefined.
- * @type {(action: () => Promise<State | undefined>) => Promise<void>} */
-export async function change(action) {
+ * that it has produced, or to undefined. `usesFields` is false if it writes another value.
+ * @type {(action: () => Promise<State | undefined>, options?: {usesFields?: boolean}) =>
+ *     Promise<void>} */
+export async function change(action, {usesFields = true} = {}) {
     if (isChanging) return report("note", "An earlier change is still under way.");
     const {key, revision} = known;
-    isEdited ||= revision === ABSENT; // A text that was copied from another key outlasts a failure.
+    // A text that was copied from another key outlasts a failure.
+    isEdited ||= usesFields && revision === ABSENT;
     isChanging = true;
     lastRead = null;
     const state = await action().finally(() => (isChanging = false));
