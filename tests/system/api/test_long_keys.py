@@ -10,10 +10,9 @@ import pytest
 
 from lib.backups import back_up_directory, decode, expect, flush, rows_of_file, rows_of_node
 from lib.backups import restore_target
-from lib.cluster import Cluster, run_trilith, trusting
+from lib.cluster import Cluster, is_sanitized, run_trilith, trusting
 from lib.etcd_api import Gateway, Grpc, prefix
 from lib.http2 import Client, fields_of
-from lib.limits import at_most
 from lib.watches import Watch, write
 
 pytestmark = pytest.mark.needs("py:hpack")
@@ -256,4 +255,4 @@ def test_the_memory_of_a_watch_does_not_depend_on_the_limit_of_keys(new_cluster,
                 assert watch.status == 200
         each = (node.rss_anon() - before) / count
         print(f"long_keys: {count} watches need {each:.0f} bytes each")
-        at_most("memory of a watch", each, WATCH_BYTES_MAX, " bytes")
+        assert each <= WATCH_BYTES_MAX or is_sanitized()

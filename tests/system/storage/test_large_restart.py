@@ -16,6 +16,7 @@ def test_all_rows_are_present_after_the_restart(cluster, settings):
     start = time.monotonic()
     fill(cluster.leader(), settings.rows)
     print(f"large_restart: {settings.rows} rows written in {time.monotonic() - start:.0f} s")
+    flushed = [cluster.data_group(node)["flushed"] for node in cluster.nodes]
     for node in cluster.nodes:
         node.process.kill()
     for node in cluster.nodes:
@@ -25,15 +26,17 @@ def test_all_rows_are_present_after_the_restart(cluster, settings):
         node.start()
     cluster.wait_ready()
     elapsed = time.monotonic() - start
-    replayed = [
-        int(re.findall(r"event=recovered .*group=1 .*replay=(\d+)", n.log_text())[-1])
+    recovered = [
+        re.findall(r"event=recovered .*group=1 applied=(\d+) .*replay=(\d+)", n.log_text())[-1]
         for n in cluster.nodes
     ]
+    replayed = [int(count) for _, count in recovered]
     rows = cluster.wait_equal()[2]
     print(
         f"large_restart: all three ready {elapsed:.2f} s after the restart, replayed {replayed} "
         f"entries; {rows} rows, equal digests"
     )
     assert rows == settings.rows
+    assert all(int(applied) >= index for (applied, _), index in zip(recovered, flushed)), flushed
     at_most(f"restart of all three with {rows} rows: until they are ready", elapsed, 2, " s")
     at_most(f"restart with {rows} rows: entries replayed", max(replayed), settings.rows / 2)

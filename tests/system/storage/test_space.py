@@ -315,12 +315,16 @@ def test_nearly_full_disks_allow_reads_and_deletions(disks):
         image.leave(100 * MIB)
     full = {n.address: "disk_full" for n in cluster.nodes}
     wait_for(lambda: space_known_by(cluster.leader()) == full, 10, "the leader to know of all")
-    leader = cluster.leader()
+
+    def count_handovers():
+        return sum(n.log_text().count('reason="no free space for new data"') for n in cluster.nodes)
+
+    handovers = count_handovers()
     expect_refused(cluster, "disk_full")
     assert cluster.leader().metrics()["trilith_can_lose"] < 0
     for number in range(20):
         assert cluster.nodes[number % 3].request("DELETE", f"/v1/kv/small{number}").status == 200
-    moves = cluster.leader() is not leader
+    assert count_handovers() == handovers, "no other leader could accept the writes either"
     for node in cluster.nodes:
         expect_no_space(node, "disk_full")
     for image in images:
@@ -331,11 +335,6 @@ def test_nearly_full_disks_allow_reads_and_deletions(disks):
     print(
         f"space: all disks are nearly full: refused, read and deleted; writes go on {took:.2f} s "
         "after there is free space"
-    )
-    at_most(
-        "all disks are nearly full: leadership moves to where there is no free space either",
-        moves,
-        0,
     )
     at_most("free space again on all disks: until writes go on", took, 5, " s")
 
