@@ -225,7 +225,11 @@ def run(options, record):
     steps = with_prerequisites(steps, is_done)
 
     # The purpose of a benchmark is its output.
-    shown = {s.name for s in options.steps if options.verbose or s in SUITES["on request"]}
+    shown = {
+        step.name
+        for step in options.steps
+        if options.verbose or step in SUITES["on request"] or step.name.startswith("bench-")
+    }
     with contextlib.ExitStack() as stack:
         prepare(stack, options.suite, steps)
         Scheduler(steps, report, record, shown).run()

@@ -391,6 +391,8 @@ RELEASE = [
         install("golang-go golang-etcd-server-dev default-jdk-headless")
         + pytest("go_java", "--tier 4"),
     ),
+    BUILD_OLD,
+    Step("bench-timing", "bench/timing.py", after=("build-old",)),
 ]
 
 MEASURE = "--tier 4 --measure -s"
@@ -407,7 +409,6 @@ ON_REQUEST = [
     Step("bench-pauses", "bench/pauses.py"),
     Step("bench-rest", "bench/rest.py"),
     Step("bench-scale", f"{IN_MEMORY}bench/scale_cost.py"),
-    Step("bench-timing", "bench/timing.py", after=("build-old",)),
     Step("bench-transactions", pytest("transactions", MEASURE)),
     # With -s, the workers of `-n` would lose their figures.
     Step(
