@@ -16,7 +16,7 @@
 
 #include "fetch.h"
 
-#include <stdlib.h>
+#include "trilith/base/alloc.h"
 
 #define HELD_SHARE 20u /* tablets are held for at most this fraction of the time */
 #define RELEASE_TIMEOUT_NS 1000000000ull
@@ -103,26 +103,17 @@ static void send_command(struct checkpoint_run *run, raft_group group, enum comm
 
 /* ---- the requests ---- */
 
-static uint64_t id_of(const struct node_write *request)
-{
-    struct command command;
-    enum tl_err err = command_decode(entry_payload(request->entry), &command);
-    TL_ASSERT(err == TL_OK); /* the leader has decoded the command before */
-    return command.checkpoint_id;
-}
-
 /* Begins a checkpoint for the waiting requests. At most one of them may name its id. */
 static void begin_run(struct node *node)
 {
-    struct checkpoint_run *run = node->checkpoints.run = calloc(1, sizeof *run);
-    TL_ASSERT(run != NULL);
+    struct checkpoint_run *run = node->checkpoints.run = xcalloc(1, sizeof *run);
     run->node = node;
     run->id = CHECKPOINT_ANY;
     run->began_ns = node->now_ns;
     run->limit_ns = node_hold_limit(node).ns;
     for (struct node_write *request = node->checkpoints.requests.first; request != NULL;
          request = request->next) {
-        uint64_t id = id_of(request);
+        uint64_t id = node_write_command(request).checkpoint_id;
         request->is_served = id == CHECKPOINT_ANY || run->id == CHECKPOINT_ANY;
         if (run->id == CHECKPOINT_ANY) run->id = id;
     }
@@ -154,7 +145,8 @@ static void end_run(struct node *node)
     for (struct node_write *request = node->checkpoints.requests.first; request != NULL;) {
         bool is_served = request->is_served;
         request->is_served = false;
-        if (!is_served || (may_repeat && id_of(request) == CHECKPOINT_ANY)) {
+        if (!is_served ||
+            (may_repeat && node_write_command(request).checkpoint_id == CHECKPOINT_ANY)) {
             request = request->next;
             continue;
         }

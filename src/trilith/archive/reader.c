@@ -12,6 +12,7 @@
 #include "../common/output_file.h"
 #include "checksum.h"
 #include "../common/report.h"
+#include "trilith/base/alloc.h"
 
 /* ---- local copies ---- */
 
@@ -108,7 +109,7 @@ static int compare_histories(const void *one, const void *other)
 {
     const struct history *a = one, *b = other;
     int order = strcmp(a->cluster, b->cluster);
-    return order != 0 ? order : (a->timeline > b->timeline) - (a->timeline < b->timeline);
+    return order != 0 ? order : TL_COMPARE(a->timeline, b->timeline);
 }
 
 static bool is_wanted_cluster(const struct archive_reader *reader, const char *name)
@@ -123,8 +124,7 @@ static void maybe_add_history(struct archive_reader *reader, const char *cluster
     struct history history = {.timeline = timeline};
     memcpy(history.cluster, cluster, CLUSTER_DIGITS);
     reader->histories =
-        reallocarray(reader->histories, reader->histories_count + 1, sizeof history);
-    TL_ASSERT(reader->histories != NULL);
+        xreallocarray(reader->histories, reader->histories_count + 1, sizeof history);
     reader->histories[reader->histories_count++] = history;
 }
 

@@ -11,8 +11,10 @@
 #include <unistd.h>
 
 #include "../common/report.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/config_file.h"
 #include "trilith/base/duration.h"
+#include "trilith/base/variables.h"
 
 #define DEFAULT_PATH "/etc/trilith/backup.conf"
 #define RCLONE_PATH "/etc/trilith/rclone.conf"
@@ -105,9 +107,9 @@ bool settings_have_changed(const struct settings *settings)
 /* Returns the value with which the process was started, or NULL if that is missing or empty. */
 static const char *inherited(const struct settings *settings, const char *name)
 {
-    const char *value = getenv(name);
+    const char *value = variables_get(name);
     bool is_exported = settings != NULL && json_object_get(settings->exported, name) != NULL;
-    return value != NULL && value[0] != '\0' && !is_exported ? value : NULL;
+    return is_exported ? NULL : value;
 }
 
 /* Sets a variable, unless the process was started with it. */
@@ -207,8 +209,8 @@ static const char *default_of(struct bytes name)
 
 static const char *value_of(const char *name)
 {
-    const char *value = getenv(name);
-    if (value == NULL || value[0] == '\0') value = default_of(bytes_of(name));
+    const char *value = variables_get(name);
+    if (value == NULL) value = default_of(bytes_of(name));
     TL_ASSERT(value != NULL);
     return value;
 }
@@ -255,8 +257,7 @@ static uint32_t count_of(const char *name)
 static bool parse_recipients(struct settings *settings)
 {
     if (settings->ends_encryption) return true;
-    char *rest = settings->recipients_text = strdup(value_of("BACKUP_RECIPIENTS"));
-    TL_ASSERT(rest != NULL);
+    char *rest = settings->recipients_text = xstrdup(value_of("BACKUP_RECIPIENTS"));
     for (const char *word; (word = strsep(&rest, " ")) != NULL;) {
         if (word[0] == '\0') continue;
         if (settings->recipients_count == SETTINGS_RECIPIENTS_MAX)

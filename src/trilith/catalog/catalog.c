@@ -5,15 +5,12 @@
 #include <jansson.h>
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
+
 /* An archiver looks for the files of other archivers far more often than after this many
  * segments. */
 #define RECENT_SEGMENTS 256u
 #define TIMELINE_DIGITS_MAX 9u
-
-static int compare_numbers(uint64_t a, uint64_t b)
-{
-    return (a > b) - (a < b);
-}
 
 /* ---- arrays of files ---- */
 
@@ -21,8 +18,7 @@ void catalog_files_add(struct catalog_files *files, struct catalog_file *file)
 {
     if (files->count == files->capacity) {
         files->capacity = 2 * files->capacity + 16;
-        files->all = reallocarray(files->all, files->capacity, sizeof(struct catalog_file *));
-        TL_ASSERT(files->all != NULL);
+        files->all = xreallocarray(files->all, files->capacity, sizeof(struct catalog_file *));
     }
     files->all[files->count++] = file;
 }
@@ -30,14 +26,14 @@ void catalog_files_add(struct catalog_files *files, struct catalog_file *file)
 static int compare_files(const void *one, const void *other)
 {
     const struct catalog_file *const *a = one, *const *b = other;
-    int order = compare_numbers((*a)->name.lsn, (*b)->name.lsn);
+    int order = TL_COMPARE((*a)->name.lsn, (*b)->name.lsn);
     return order != 0 ? order : strcmp((*a)->path, (*b)->path);
 }
 
 static int compare_ids(const void *one, const void *other)
 {
     const struct catalog_file *const *a = one, *const *b = other;
-    return compare_numbers((*a)->name.id, (*b)->name.id);
+    return TL_COMPARE((*a)->name.id, (*b)->name.id);
 }
 
 static void sort_files(struct catalog_files *files, int (*compare)(const void *, const void *))
@@ -223,8 +219,7 @@ static void add_file(struct catalog *catalog, const struct day_name *day, const 
     struct file_name parsed;
     if (!file_name_parse(name, &parsed) || !belongs_in(&parsed, day)) return;
 
-    struct catalog_file *file = malloc(sizeof *file);
-    TL_ASSERT(file != NULL);
+    struct catalog_file *file = xmalloc(sizeof *file);
     *file = (struct catalog_file){.name = parsed,
                                   .exists = !is_manifest,
                                   .defect = is_manifest ? "is missing" : NULL,
@@ -245,8 +240,7 @@ static void add_day(struct catalog *catalog, const char *listed)
 {
     struct day_name day;
     if (!day_name_parse(listed, &day)) return;
-    catalog->days = reallocarray(catalog->days, catalog->days_count + 1, sizeof day);
-    TL_ASSERT(catalog->days != NULL);
+    catalog->days = xreallocarray(catalog->days, catalog->days_count + 1, sizeof day);
     catalog->days[catalog->days_count++] = day;
 }
 
@@ -280,8 +274,8 @@ static void list_folder(struct catalog *catalog, const struct day_name *day)
 static int compare_days(const void *one, const void *other)
 {
     const struct day_name *a = one, *b = other;
-    int order = compare_numbers(a->from_lsn, b->from_lsn);
-    return order != 0 ? order : compare_numbers(a->day, b->day);
+    int order = TL_COMPARE(a->from_lsn, b->from_lsn);
+    return order != 0 ? order : TL_COMPARE(a->day, b->day);
 }
 
 bool catalog_list_timelines(const struct catalog_source *source, const char *cluster,
@@ -390,8 +384,7 @@ static const char *accept_manifest(const struct catalog *catalog, struct catalog
         return "has the manifest of another file";
     }
 
-    file->manifest = malloc(sizeof manifest);
-    TL_ASSERT(file->manifest != NULL);
+    file->manifest = xmalloc(sizeof manifest);
     *file->manifest = manifest;
     return defect != NULL || file->bytes == manifest.bytes ? defect : "is damaged or replaced";
 }
