@@ -294,7 +294,7 @@ def test_a_salvage_reports_lost_versions_and_the_restore_begins_a_new_horizon(ne
 
 def start_with_clocks(cluster):
     clocks = [Clock(os.path.join(cluster.dir, f"clock{node.port}")) for node in cluster.nodes]
-    for node, clock in zip(cluster.nodes, clocks):
+    for node, clock in zip(cluster.nodes, clocks, strict=True):
         node.env = clock.env
         node.start()
     cluster.wait_ready()
@@ -310,7 +310,7 @@ def test_a_version_has_the_right_time_after_an_idle_day_and_an_election(new_clus
     expect(cluster.nodes[0].request("DELETE", "/v1/kv/cfg/gone"), 200)
 
     backups.kill_all(cluster)
-    for node, clock in zip(cluster.nodes, clocks):
+    for node, clock in zip(cluster.nodes, clocks, strict=True):
         clock.set(DAY)
         node.start()
     cluster.wait_ready()
