@@ -35,7 +35,7 @@ struct generator {
     const struct model *model;
     struct family families[FAMILIES_MAX];
     uint32_t families_count;
-    uint32_t weights[COMMAND_TYPES_COUNT + 1];
+    uint32_t weights[COMMAND_RELEASE + 1];
     uint32_t records_max;
     uint64_t stamp_us;
     struct burst burst;
@@ -554,6 +554,10 @@ static void fill_command(struct generator *gen, struct command *command)
         command->checkpoint_id =
             model->hold_id == 0 || deviates(gen) ? any_number(1, UINT64_MAX) : model->hold_id;
         break;
+    case COMMAND_RULE:
+    case COMMAND_SWEEP:
+    case COMMAND_PURGE:
+        TL_ASSERT(false); /* these types have no weight */
     }
 }
 
