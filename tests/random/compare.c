@@ -68,6 +68,8 @@ void compare_step(struct replica *replica, const struct kv_result *result)
     SAME(state->commits_count, step->commits_count);
     SAME(state->fence_us, step->fence_us);
     SAME(state->hold_id, step->hold_id);
+    SAME(state->clock_us, step->clock_us);
+    HOLDS(hash_equal(state->versions_digest, step->versions_digest));
 
     /* The digest must not depend on when a replica has flushed or restarted. */
     struct hash128 digest = group_state_digest(state),
@@ -277,6 +279,11 @@ static void compare_history(const struct replica *replica, struct history *histo
         HOLDS(is_version(event.row, event.key, &expected->row));
         HOLDS(event.is_previous_dropped ||
               is_version(event.previous, event.key, &expected->previous));
+
+        /* The deletion of a range can be undone only with all previous rows. */
+        const struct buf *entry = replica->run->log[expected->row.index - 1].entry;
+        if (command_type_of(entry_payload(entry)) == COMMAND_DELETE_RANGE)
+            HOLDS(!event.is_previous_dropped);
     }
     HOLDS(!history_next(&cursor, &event));
 }

@@ -557,7 +557,7 @@ static void fill_command(struct generator *gen, struct command *command)
     case COMMAND_RULE:
     case COMMAND_SWEEP:
     case COMMAND_PURGE:
-        TL_ASSERT(false); /* these types have no weight */
+        TL_ASSERT(false); /* versions.c sends these types */
     }
 }
 
@@ -588,6 +588,12 @@ static void maybe_add_format(const struct generator *gen, struct command *comman
     memset(author, 'a' + (int)below(26), sizeof author);
     command_set_format(command, gen->model->formats,
                        bytes_make(author, any_number(0, sizeof author)));
+    if (gen->run->has_versions) {
+        command->clock_us = versions_read_clock(gen->run);
+        if (command->type == COMMAND_DELETE_RANGE)
+            command->extent = (enum deletion_extent)below(DELETION_WHOLE + 1);
+        return;
+    }
     command->clock_us = deviates(gen) ? any_number(0, COMMAND_CLOCK_US_MAX)
                                       : TL_MIN(gen->run->time_us, COMMAND_CLOCK_US_MAX);
 }
@@ -619,6 +625,8 @@ static void repeat_command(struct generator *gen)
     struct command command;
     REQUIRE_OK(command_decode(entry_payload(entry), &command));
     if (command.nonce != 0 && one_in(2)) command.nonce = any_number(0, UINT64_MAX); /* a copy */
+    if (gen->run->has_versions && command.format != 0)
+        command.clock_us = versions_read_clock(gen->run);
     /* Only a restore repeats a load in time; later the leases of its rows may have ended. */
     if (command.type != COMMAND_LOAD || gen->stamp_us == 0) run_append(gen->run, &command);
 }
@@ -646,6 +654,7 @@ static void choose_burst(struct generator *gen)
 
 static void send_burst(struct generator *gen, enum command_type type)
 {
+    if (gen->run->has_versions) versions_step(gen->run);
     choose_burst(gen);
     uint32_t count = any_size(8);
     if (command_row(type)->class == CMD_CLASS_KEY)
@@ -713,12 +722,20 @@ void generate_mixture(struct run *run)
     }
     gen.records_max = one_in(2) ? 0 : any_size(1000);
 
-    if (one_in(4)) {
+    /* A restore refuses a cluster with rules. Few keys give each key many versions. */
+    if (run->has_versions) {
+        gen.weights[COMMAND_LOAD] = gen.weights[COMMAND_SEAL] = 0;
+        gen.weights[COMMAND_DELETE] = gen.weights[COMMAND_TOUCH] = gen.weights[COMMAND_TICK] = 4;
+        for (uint32_t i = 0; i < gen.families_count; i++) {
+            if (!one_in(8)) gen.families[i].keys_count = 1 + any_size(16);
+            if (one_in(8)) gen.families[i].key_bytes = KEY_BYTES_MAX;
+        }
+    } else if (one_in(4)) {
         for (uint32_t i = any_size(8); i > 0; i--) send_burst(&gen, COMMAND_LOAD);
         send_burst(&gen, COMMAND_SEAL);
     }
 
-    for (uint32_t i = one_in(3) ? 100 : 0; i > 0; i--) replace_family(&gen);
+    for (uint32_t i = one_in(3) && !run->has_versions ? 100 : 0; i > 0; i--) replace_family(&gen);
 
     /* The burst that exceeds a limit has the largest effect, so a few more bursts follow it. */
     for (uint32_t left_count = 6; left_count > 0;) {

@@ -14,6 +14,8 @@
 
 #define SEED_SECONDS_MAX 900u    /* the time after which a seed counts as hanging */
 #define COVERING_SEEDS_MIN 1000u /* this many seeds must reach every command and status */
+#define VERSIONS_SEEDS_MIN 200u  /* this many seeds must raise every counter of --versions */
+#define DELETIONS_EVERY 4u       /* the seeds of --versions that this divides delete large ranges */
 
 struct options {
     uint64_t seed;
@@ -21,6 +23,7 @@ struct options {
     uint64_t seconds;
     uint64_t old_page_bytes;
     bool is_queue;
+    bool has_versions;
 };
 
 static bool parse_options(char **arguments, struct options *options)
@@ -28,6 +31,10 @@ static bool parse_options(char **arguments, struct options *options)
     for (; *arguments != NULL; arguments++) {
         if (strcmp(*arguments, "--queue") == 0) {
             options->is_queue = true;
+            continue;
+        }
+        if (strcmp(*arguments, "--versions") == 0) {
+            options->has_versions = true;
             continue;
         }
         uint64_t *number = NULL;
@@ -50,10 +57,16 @@ static void run_seed(const struct options *options, const char *dir, struct tota
     uint64_t page_bytes = one_in(6) && !options->is_queue ? ONE_OF(16 * KIB, 32 * KIB) : 0;
     if (options->old_page_bytes != 0) page_bytes = options->old_page_bytes;
 
-    struct run run = {.totals = totals};
+    struct run run = {.totals = totals, .has_versions = options->has_versions};
+    run.clock_us = UINT64_C(1800000000) * 1000000;
     uint64_t formats = one_in(4) ? ONE_OF(FORMATS_OLDEST, FORMATS_PREVIOUS) : FORMATS_NEWEST;
-    run_init(&run, dir, (uint32_t)page_bytes, (uint8_t)formats);
-    (options->is_queue ? generate_queue : generate_mixture)(&run);
+    bool has_deletions = options->has_versions && options->seed % DELETIONS_EVERY == 0;
+    run_init(&run, dir, (uint32_t)page_bytes, has_deletions ? FORMATS_NEWEST : (uint8_t)formats);
+    if (has_deletions) {
+        generate_deletions(&run, (uint32_t)(options->seed % 3));
+    } else {
+        (options->is_queue ? generate_queue : generate_mixture)(&run);
+    }
     run_finish(&run);
 }
 
@@ -75,6 +88,7 @@ static bool seed_passes(const char *program, const struct options *options, stru
     printf("seed %" PRIu64 " failed (%s). Again: %s --seed %" PRIu64 "%s", options->seed,
            WIFSIGNALED(status) ? strsignal(WTERMSIG(status)) : "exit status", program,
            options->seed, options->is_queue ? " --queue" : "");
+    if (options->has_versions) printf(" --versions");
     if (options->old_page_bytes != 0) printf(" --old-pages %" PRIu64, options->old_page_bytes);
     printf("\n");
     return false;
@@ -94,6 +108,19 @@ static bool print_counts(const char *title, const uint64_t *counts, uint32_t las
     return has_all;
 }
 
+/* Prints the counters of --versions, and returns whether none is 0. */
+static bool print_version_counters(const struct version_counters *counters)
+{
+    bool has_all = true;
+#define VERSION_COUNTER_PRINT(name)                         \
+    printf("%-22s %10" PRIu64 "\n", #name, counters->name); \
+    has_all &= counters->name > 0;
+    VERSION_COUNTERS(VERSION_COUNTER_PRINT)
+    VERSION_LIMIT_COUNTERS(VERSION_COUNTER_PRINT)
+#undef VERSION_COUNTER_PRINT
+    return has_all;
+}
+
 int main(int argc, char **argv)
 {
     struct options options = {.seed = 1, .seeds_count = 1};
@@ -101,7 +128,7 @@ int main(int argc, char **argv)
         bool is_help = argc == 2 && (strcmp(argv[1], "-h") == 0 || strcmp(argv[1], "--help") == 0);
         fprintf(is_help ? stdout : stderr,
                 "usage: trilith-random [--seed FIRST] [--seeds COUNT] [--seconds TIME] [--queue]\n"
-                "                      [--old-pages 4096|16384|32768]\n");
+                "                      [--versions] [--old-pages 4096|16384|32768]\n");
         return is_help ? 0 : 2;
     }
 
@@ -114,15 +141,16 @@ int main(int argc, char **argv)
         if (!seed_passes(argv[0], &options, totals)) return 1;
     }
 
-    bool has_all =
-        print_counts("commands by type", totals->commands, COMMAND_RELEASE, COMMAND_GET);
+    bool has_all = print_counts("commands by type", totals->commands, COMMAND_RELEASE, COMMAND_GET);
     has_all &= print_counts("results by status", totals->statuses, KV_STATUS_LAST, KV_FOUND);
     printf("%" PRIu64 " flushes, %" PRIu64 " failed splits, %" PRIu64 " snapshots, %" PRIu64
            " defrags, %" PRIu64 " restarts\n",
            totals->flushes, totals->rebuilds, totals->snapshots, totals->defrags, totals->restarts);
     printf("%" PRIu64 " histories grown, %" PRIu64 " shrunk\n", totals->growths, totals->shrinks);
     has_all &= totals->growths > 0 && totals->shrinks > 0;
-    if (!has_all && !options.is_queue && count >= COVERING_SEEDS_MIN) {
+    if (options.has_versions) has_all = print_version_counters(&totals->versions);
+    uint64_t covering_count = options.has_versions ? VERSIONS_SEEDS_MIN : COVERING_SEEDS_MIN;
+    if (!has_all && !options.is_queue && count >= covering_count) {
         printf("a count is 0, but this many seeds must reach every case\n");
         return 1;
     }

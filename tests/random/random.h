@@ -122,6 +122,7 @@ struct totals {
     uint64_t statuses[KV_STATUS_LAST + 1];
     uint64_t flushes, rebuilds, snapshots, defrags, restarts;
     uint64_t growths, shrinks; /* histories that have exceeded their base, and returned to it */
+    struct version_counters versions;
 };
 
 struct run {
@@ -134,6 +135,8 @@ struct run {
     size_t log_capacity;
     size_t log_bytes;
     uint64_t time_us;
+    bool has_versions; /* true for --versions */
+    uint64_t clock_us; /* the leader's wall clock, with has_versions */
     struct replica replicas[2];
 };
 
@@ -148,9 +151,17 @@ void run_append(struct run *run, const struct command *command);
 /* Lets the replicas take random steps: flushes, snapshots, defrags and restarts. */
 void run_step_replicas(struct run *run);
 
-/* ---- the workloads: generator.c and queue.c ---- */
+/* ---- the workloads: generator.c, queue.c and versions.c ---- */
 
 void generate_mixture(struct run *run);
 void generate_queue(struct run *run);
+/* Deletes a range just above and then at a limit of one revision: 0 for that of all keys, 1 for
+ * that of the keys with a rule, and 2 for that of the bytes. */
+void generate_deletions(struct run *run, uint32_t limit);
+
+/* Compares past states, moves the wall clock, and sends some rules, sweeps and purges. */
+void versions_step(struct run *run);
+/* Returns the wall clock for the next command. */
+uint64_t versions_read_clock(struct run *run);
 
 #endif

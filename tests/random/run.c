@@ -57,6 +57,7 @@ void run_finish(struct run *run)
     }
     for (size_t i = 0; i < run->model.steps_count; i++) buf_release(run->log[i].entry);
     free(run->log);
+    version_counters_add(&run->totals->versions, &run->model.lasting.counters);
     model_deinit(&run->model);
 }
 

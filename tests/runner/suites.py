@@ -170,6 +170,8 @@ SECOND = [
     simulator("sim-mixed", mixed=220),
     simulator("sim-tablets", transactions=8, contention=6, zones=3, lasting=9, exchange=3),
     simulator("sim-group", watches=30, expiry=30, restarts=30, learners=10, keys=8),
+    simulator("sim-versions", versions=30),
+    Step("random-versions", "cd build; ./trilith-random --versions --seed 1 --seeds 24", IDLE),
     Step("analyze", if_installed("clang-19") + "make -s -C build analyze", IDLE),
     Step(
         "asan-random",
@@ -207,7 +209,8 @@ LONG = [
     Step("planted-sim", "tests/planted/run.py --detector sim", IDLE),
     # With this many seeds, the simulator fails if one of its counters is still zero.
     simulator("sim-counters", mixed=2000),
-    simulator("sim-profiles", rollback=100, lasting=30, exchange=20, contention=30),
+    simulator("sim-profiles", rollback=100, lasting=30, exchange=20, contention=30, versions=200),
+    Step("random-counters", "cd build; ./trilith-random --versions --seed 15 --seeds 200", IDLE),
     Step(
         "sim-coverage",
         "tests/sim/coverage.py . build/sim-coverage.build "
@@ -421,7 +424,17 @@ ON_REQUEST = [
     Step("search-model", "tests/model/check.py --large", after=()),
     Step("search-random", "cd build; ./trilith-random --seed $(date +%s)000 --seconds 3600"),
     simulator(
-        "search-sim", "$(date +%s)000", mixed=1000, lasting=200, exchange=200, contention=200
+        "search-sim",
+        "$(date +%s)000",
+        mixed=1000,
+        lasting=200,
+        exchange=200,
+        contention=200,
+        versions=400,
+    ),
+    Step(
+        "search-versions",
+        "cd build; ./trilith-random --versions --seed $(date +%s)000 --seconds 1800",
     ),
     # Three seeds have every kind of outage, and the fourth has random faults too.
     Step(

@@ -51,6 +51,7 @@ enum event_kind {
     EVENT_WATCHER,      /* runs the next step of the watching client `peer` */
     EVENT_WATCH_RESUME, /* the watching client `peer` resumes its watch number `a` */
     EVENT_CHECKPOINT,   /* the client `peer` requests a checkpoint */
+    EVENT_VERSIONS,     /* runs the next step of the client `peer` of versions.c */
     EVENT_OUTAGE,
     EVENT_SURVEY,
     EVENT_STORM_END,

@@ -18,6 +18,7 @@
 #include "contention.h"
 #include "exchange.h"
 #include "lasting.h"
+#include "versions.h"
 
 #include <inttypes.h>
 
@@ -120,6 +121,7 @@ static const char *find_unsettled(struct sim *sim, raft_group group, uint32_t *o
     raft_id leader = RAFT_ID_NONE;
     const char *missing = members_find_unsettled(sim, group, out_node);
     if (missing == NULL) missing = serial_find_unsettled(sim, group);
+    if (missing == NULL) missing = versions_find_unsettled(sim, group);
     if (missing != NULL) return missing;
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];

@@ -1,5 +1,7 @@
 model_sources = tests/sim/model.c tests/sim/model.h tests/sim/model_internal.h \
-    tests/sim/model_records.c tests/sim/model_restore.c tests/sim/model_value.c
+    tests/sim/model_records.c tests/sim/model_restore.c tests/sim/model_value.c \
+    tests/sim/model_versions.c tests/sim/past_check.c tests/sim/past_check.h \
+    tests/sim/version_counters.h src/trilith/versions/past_select.c
 
 # The whole-node simulator (docs/testing/simulator.md). Its disks are simulated; memtables, views and
 # the state machine are the code of the server.
@@ -19,6 +21,7 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/checkpoints.c tests/sim/clock
     tests/sim/sim_internal.h tests/sim/swarm.c tests/sim/tablets.c tests/sim/tentative.c \
     tests/sim/expiry.c tests/sim/upgrade.c tests/sim/watchers.c tests/sim/mirror_log.c \
     tests/sim/mirror_log.h tests/lib/tmpdir.c tests/lib/tmpdir.h tests/sim/workload.c \
+    tests/sim/versions.c tests/sim/versions.h \
     src/store/memtable/arena.c src/store/memtable/arena.h src/store/memtable/memtable.c \
     src/store/memtable/memtable_internal.h src/store/view/kv_table.c src/store/log/outbox.c \
     src/store/view/revision_scan.c \

@@ -22,6 +22,8 @@
 #define COVERAGE_SEEDS_MIN 2000u
 /* A batch of the profile "rollback" with at least this many must raise SIM_ROLLBACK_COUNTERS. */
 #define ROLLBACK_COVERAGE_SEEDS_MIN 100u
+/* A batch of the profile "versions" with at least this many must raise that profile's counters. */
+#define VERSIONS_COVERAGE_SEEDS_MIN 100u
 
 struct arguments {
     struct sim_options options;
@@ -107,15 +109,20 @@ static bool is_repeatable(const struct sim_options *options, const struct sim_re
     return false;
 }
 
+/* Prints a counter. Returns false if it is 0 although the batch must raise it. */
+static bool print_counter(const char *name, uint64_t count, bool must_cover)
+{
+    printf("%-20s %12" PRIu64 "\n", name, count);
+    return !must_cover || count > 0;
+}
+
 /* Prints the counters of a batch. Returns false if a counter that the batch must raise is 0. */
 static bool print_counters(const struct sim_counters *sum, const struct arguments *arguments)
 {
     const struct sim_options *options = &arguments->options;
     bool must_cover = options->profile == NULL && arguments->seeds_count >= COVERAGE_SEEDS_MIN;
     bool is_covered = true;
-#define SIM_COUNTER_PRINT(name)                          \
-    printf("%-20s %12" PRIu64 "\n", #name, (sum)->name); \
-    is_covered = is_covered && (!must_cover || (sum)->name > 0);
+#define SIM_COUNTER_PRINT(name) is_covered &= print_counter(#name, sum->name, must_cover);
     SIM_COUNTERS(SIM_COUNTER_PRINT)
     if (has_profile(options, "zones")) {
         SIM_ZONES_COUNTERS(SIM_COUNTER_PRINT)
@@ -123,6 +130,14 @@ static bool print_counters(const struct sim_counters *sum, const struct argument
     if (has_profile(options, "rollback")) {
         must_cover = arguments->seeds_count >= ROLLBACK_COVERAGE_SEEDS_MIN;
         SIM_ROLLBACK_COUNTERS(SIM_COUNTER_PRINT)
+    }
+    if (has_profile(options, "versions")) {
+        const struct version_counters *versions = &sum->versions;
+        must_cover = arguments->seeds_count >= VERSIONS_COVERAGE_SEEDS_MIN;
+#define VERSION_COUNTER_PRINT(name) is_covered &= print_counter(#name, versions->name, must_cover);
+        VERSION_COUNTERS(VERSION_COUNTER_PRINT)
+        VERSION_TABLET_COUNTERS(VERSION_COUNTER_PRINT)
+#undef VERSION_COUNTER_PRINT
     }
 #undef SIM_COUNTER_PRINT
     if (!is_covered) printf("a counter is 0: this batch has not tested everything\n");

@@ -19,6 +19,7 @@ void model_deinit(struct model *model)
         for (size_t v = 0; v < key->versions_count; v++) buf_release(key->versions[v].value);
         buf_release(key->key);
         free(key->versions);
+        free(key->kept.all);
     }
     for (size_t i = 0; i < model->steps_count; i++) buf_release(model->steps[i].results);
     for (size_t i = 0; i < model->intents_count; i++) buf_release(model->intents[i].prepare);
@@ -60,7 +61,7 @@ static int compare_key(const void *wanted, const void *key)
                          buf_bytes(((const struct model_key *)key)->key));
 }
 
-static struct model_key *key_of(const struct model *model, struct bytes key)
+struct model_key *model_key_of(const struct model *model, struct bytes key)
 {
     if (model->keys_count == 0) return NULL;
     return bsearch(&key, model->keys, model->keys_count, sizeof *model->keys, compare_key);
@@ -69,7 +70,7 @@ static struct model_key *key_of(const struct model *model, struct bytes key)
 /* Returns the model's record of a key, and inserts it in key order if it is new. */
 static struct model_key *key_make(struct model *model, struct bytes key)
 {
-    struct model_key *found = key_of(model, key);
+    struct model_key *found = model_key_of(model, key);
     if (found != NULL) return found;
     model->keys = realloc(model->keys, (model->keys_count + 1) * sizeof *model->keys);
     TL_ASSERT(model->keys != NULL);
@@ -84,7 +85,7 @@ static struct model_key *key_make(struct model *model, struct bytes key)
 const struct model_version *model_find(const struct model *model, struct bytes key,
                                        raft_index index)
 {
-    const struct model_key *found = key_of(model, key);
+    const struct model_key *found = model_key_of(model, key);
     if (found == NULL) return NULL;
     for (size_t i = found->versions_count; i > 0; i--) {
         if (found->versions[i - 1].index <= index) return &found->versions[i - 1];
@@ -332,6 +333,7 @@ static enum model_lock lock_of_txn(const struct txn *txn, struct bytes key);
 static enum model_lock lock_of_op(const struct txn_op *op, struct bytes key)
 {
     if (op->nested != NULL) return lock_of_txn(op->nested, key);
+    if (command_row(op->type)->class == CMD_CLASS_VERSIONS) return MODEL_LOCK_NONE;
     bool is_used = op->type == COMMAND_DELETE_RANGE ? bytes_are_within(key, op->key, op->value)
                                                     : bytes_equal(key, op->key);
     if (!is_used) return MODEL_LOCK_NONE;
@@ -427,6 +429,7 @@ struct deletion {
     uint64_t count;
     size_t bytes;
     bool is_trial; /* true if the keys are only counted */
+    bool is_whole; /* true if the limits of a step do not apply */
     bool has_locked_key;
 };
 
@@ -440,7 +443,8 @@ static bool deletion_add(struct model *model, struct deletion *deletion,
                          const struct model_key *key, bool is_expired)
 {
     size_t bytes = deletion->bytes + key_now(key)->value->count + key_excess_bytes(key->key->count);
-    if (deletion->count == KV_DELETION_KEYS_MAX || bytes > KV_DELETION_BYTES_MAX) return false;
+    bool is_full = deletion->count == KV_DELETION_KEYS_MAX || bytes > KV_DELETION_BYTES_MAX;
+    if (is_full && !deletion->is_whole) return false;
     deletion->count++;
     deletion->bytes = bytes;
     deletion->has_locked_key |= is_locked(key);
@@ -479,6 +483,9 @@ static struct bytes deletion_add_range(struct model *model, struct deletion *del
 static struct kv_result run_delete_range(struct model *model, const struct command *command)
 {
     struct deletion deletion = deletion_begin(model);
+    deletion.is_whole = model_deletes_whole(model, command);
+    if (command->extent == DELETION_WHOLE && !deletion.is_whole)
+        return (struct kv_result){.status = KV_TXN_TOO_LARGE, .revision = model->revision};
     struct bytes next = deletion_add_range(model, &deletion, command->key, command->value);
     struct kv_result result = deletion_end(model, &deletion);
     result.results = next;
@@ -1114,6 +1121,10 @@ struct kv_result model_run(struct model *model, const struct command *command, r
         return (struct kv_result){.status = KV_CREATED, .intents_count = model->intents_count};
     case COMMAND_RELEASE:
         return run_release(model, command);
+    case COMMAND_RULE:
+    case COMMAND_SWEEP:
+    case COMMAND_PURGE:
+        return model_run_versions(model, command);
     default:
         return run_command(model, command, index, step->time_us);
     }
@@ -1129,12 +1140,14 @@ static enum tl_err step_command(struct model *model, const struct buf *entry,
     step->origin = command.origin;
     model->entry_hash = entry_hash(entry);
     model->lease_time_us = TL_MAX(model->lease_time_us, command.stamp_us);
+    model_versions_begin(model, &command, step);
     if (is_blocked(model, &command)) {
         step->result.status = KV_LOCKED;
     } else {
         step->result = (command.has_idempotency_key ? model_run_keyed : model_run)(model, &command,
                                                                                    index, step);
     }
+    model_versions_end(model, &command, step);
     step->result.index = index;
     step->result.time_us = step->time_us;
     step->result.group_revision = model->revision;
@@ -1165,6 +1178,8 @@ enum tl_err model_apply(struct model *model, const struct buf *entry)
     step.commits_count = model->commits_count;
     step.fence_us = model->fence_us;
     step.hold_id = model->hold_id;
+    step.clock_us = model->lasting.clock_us;
+    step.versions_digest = model->lasting.digest;
     step.formats = model->formats;
     step.compacted_revision = model->compacted_revision;
     step.revision = model->revision;

@@ -12,6 +12,7 @@
 
 #include "trilith/kv/kv_state.h"
 #include "trilith/wire/txn.h"
+#include "version_counters.h"
 
 /* The state of a key from one log index until the key's next change. */
 struct model_version {
@@ -56,6 +57,42 @@ struct model_expiry {
 
 enum model_lock { MODEL_LOCK_NONE, MODEL_LOCK_SHARED, MODEL_LOCK_EXCLUSIVE };
 
+/* The lasting versions of a key. */
+struct model_kept {
+    struct model_kept_version {
+        struct version version;
+        struct hash128 value_digest;
+    } *all; /* from old to new */
+    size_t count;
+    size_t capacity;
+    uint64_t first_us; /* These four fields are those of struct version_index. */
+    uint64_t first_revision;
+    uint64_t purged_us;
+    struct bytes purged_by;
+    struct hash128 digest;  /* the sum of the index and the values */
+    size_t fewest;          /* the fewest versions to which the key was ever trimmed, or 0 */
+    raft_index purge_index; /* the last entry that has purged a value of the key */
+};
+
+/* A group's rules of versions, its clock and its sweep. */
+struct model_lasting {
+    struct version_rules rules;
+    struct versions_key cursor; /* the decoded rules.cursor, unless that is empty */
+    uint64_t clock_us;
+    raft_index set_back_index; /* the last entry that has set the clock back */
+    uint64_t due_us;           /* the time from which on a pass has work, or 0 */
+    struct hash128 rules_digest;
+    struct hash128 digest; /* the sum of all items, as in struct group_state */
+    struct version_counters counters;
+
+    /* The remaining fields describe the entry that is being applied. */
+    uint64_t log_time_us;
+    uint64_t stamp_us;
+    struct bytes author;
+    size_t events_first;
+    uint64_t work_bytes;
+};
+
 struct model_key {
     struct buf *key;
     int locks_count[MODEL_LOCK_EXCLUSIVE + 1]; /* the intents that hold each kind of lock */
@@ -63,6 +100,7 @@ struct model_key {
     struct model_version *versions;
     size_t versions_count;
     size_t versions_capacity;
+    struct model_kept kept;
 };
 
 /* The result of one entry, and the group's state after it. */
@@ -86,6 +124,9 @@ struct model_step {
     uint64_t commits_count;
     uint64_t fence_us;
     uint64_t hold_id;
+    uint64_t clock_us;
+    uint64_t attempt_us; /* the start of the attempt of a DECIDE or FINISH, or 0 */
+    struct hash128 versions_digest;
 };
 
 /* What a tablet stores for an open two-phase commit: a prepared part, or the decision to commit. */
@@ -152,6 +193,7 @@ struct model {
     uint64_t restored_us; /* the log time at which a restore was sealed, or 0 */
     uint64_t fence_us;
     uint64_t hold_id;
+    struct model_lasting lasting;
 };
 
 /* The expected outcome of a transaction across tablets. The caller releases the buffers. */
@@ -174,6 +216,8 @@ void model_deinit(struct model *model);
 /* Applies the next entry. Returns TL_ERR_CORRUPT if its payload cannot be decoded. */
 TL_MUST_CHECK enum tl_err model_apply(struct model *model, const struct buf *entry);
 
+/* Returns the model's record of a key, or NULL. */
+struct model_key *model_key_of(const struct model *model, struct bytes key);
 /* Returns the key's version at `index`, or NULL if the key was not written until then. */
 const struct model_version *model_find(const struct model *model, struct bytes key,
                                        raft_index index);
@@ -195,6 +239,11 @@ enum model_lock model_lock_needed(const struct command *command, struct bytes ke
  * by tablet. The tablet that records the decision is read as it was before its last entry. */
 void model_predict(const struct model *models, raft_group home, const struct command *command,
                    struct model_prediction *out_prediction);
+
+/* Returns whether the value with this revision is among the key's lasting versions. */
+bool model_keeps_value(const struct model_key *key, uint64_t revision);
+/* Returns whether a COMMAND_SWEEP would have work at the group's present clock. */
+bool model_sweep_is_due(const struct model *model);
 
 /* Returns the array with space for one more item, and doubles its capacity if necessary. */
 void *model_grow(void *array, size_t count, size_t *capacity, size_t item_bytes);

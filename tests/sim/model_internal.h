@@ -36,6 +36,19 @@ void model_load_record(struct model *model, struct bytes env_key, struct bytes v
 struct kv_result model_restore(struct model *model, const struct command *command,
                                uint64_t time_us);
 
+/* These functions run before and after every command. They advance the group's clock, and turn the
+ * command's changes into lasting versions. */
+void model_versions_begin(struct model *model, const struct command *command,
+                          struct model_step *step);
+void model_versions_end(struct model *model, const struct command *command,
+                        const struct model_step *step);
+/* Executes a COMMAND_RULE, COMMAND_SWEEP or COMMAND_PURGE. */
+struct kv_result model_run_versions(struct model *model, const struct command *command);
+/* Returns whether a COMMAND_DELETE_RANGE may exceed the limits of a step to delete its range. */
+bool model_deletes_whole(struct model *model, const struct command *command);
+/* Returns a version that exists as the row of this env key. The caller releases it. */
+struct buf *model_encode_item(struct bytes env_key, const struct model_version *version);
+
 /* These functions give a key or a lease its next state, without an event. */
 void model_set_key(struct model *model, struct bytes key, const struct model_version *version);
 void model_set_lease(struct model *model, struct model_lease lease);

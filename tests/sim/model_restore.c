@@ -7,10 +7,15 @@
 struct buf *model_encode_row(struct bytes key, const struct model_version *version)
 {
     uint8_t space[ENV_KEY_BYTES_MAX];
+    return model_encode_item(env_key_make(ENV_KEY_ROW, key, space), version);
+}
+
+struct buf *model_encode_item(struct bytes env_key, const struct model_version *version)
+{
     struct row_header header = version->header;
     header.content_type_bytes = (uint16_t)strlen(version->content_type);
     header.value_bytes = version->value->count;
-    header.key_checksum = env_key_checksum(env_key_make(ENV_KEY_ROW, key, space));
+    header.key_checksum = env_key_checksum(env_key);
     header.value_checksum = hash_checksum(buf_bytes(version->value));
 
     struct buf *row = buf_create(row_bytes(&header));

@@ -189,6 +189,8 @@ struct table_check {
     uint64_t leases_count;
     uint64_t attachments_count; /* the number of table items that attach a key to a lease */
     uint64_t leased_rows_count;
+    struct hash128 versions_digest;
+    bool has_damaged_versions;
 };
 
 static bool row_equals(struct bytes row, const struct model_version *version)
@@ -248,13 +250,18 @@ static bool has_state_of(const struct group_state *state, const struct model_ste
            state->compacted_revision == step->compacted_revision &&
            state->intents_count == step->intents_count &&
            state->commits_count == step->commits_count && state->fence_us == step->fence_us &&
-           state->hold_id == step->hold_id;
+           state->hold_id == step->hold_id && state->clock_us == step->clock_us &&
+           hash_equal(state->versions_digest, step->versions_digest);
 }
 
 static void check_table_item(struct table_check *check, const struct mem_table_item *item)
 {
     uint8_t kind = item->key->data[0];
     if (kind == ENV_KEY_RECORD) check->records_count++;
+    if (kind == ENV_KEY_VERSIONS && item->is_damaged) check->has_damaged_versions = true;
+    if (kind == ENV_KEY_VERSIONS && !item->is_damaged)
+        digest_add(&check->versions_digest,
+                   row_element(buf_bytes(item->key), buf_bytes(item->value)));
     if ((kind == ENV_KEY_DEADLINE && !check_deadline_item(check, item)) ||
         (kind == ENV_KEY_LEASE && !check_lease_item(check, item))) {
         sim_fail(check->sim,
@@ -305,6 +312,11 @@ static void on_table_open(void *context, struct mem_disk *disk, raft_group group
                  " records, revision %" PRIu64 "; the model has %" PRIu64 ", %" PRIu64 ", %" PRIu64,
                  check.node, version->index, check.rows_count, check.records_count, state.revision,
                  step->rows_count, step->records_count, step->revision);
+    }
+    if (!check.has_damaged_versions && !hash_equal(check.versions_digest, step->versions_digest)) {
+        sim_fail(sim,
+                 "[23] node %u recovers a table at %" PRIu64 " whose versions are not the model's",
+                 check.node, version->index);
     }
     if (!has_state_of(&state, step) || check.deadlines_count != step->deadlines_count ||
         check.leases_count != step->leases_count ||
@@ -475,7 +487,8 @@ static void ghost_push(struct ghost_log *ghost, const struct buf *entry, raft_te
 }
 
 /* Checks a committed command against the client request that caused it. Commands for expiry,
- * upgrades, two-phase commits and checkpoints come from the nodes themselves. */
+ * upgrades, two-phase commits and checkpoints come from the nodes themselves, and those for
+ * versions are checked in versions.c. */
 static void record_command(struct sim *sim, const struct sim_node *node, raft_group group,
                            const struct buf *entry)
 {
@@ -492,7 +505,8 @@ static void record_command(struct sim *sim, const struct sim_node *node, raft_gr
     } else if (command.type == COMMAND_PREPARE || command.type == COMMAND_DECIDE ||
                class == CMD_CLASS_CHECKPOINT) {
         moments_note_step(sim, node, command.origin);
-    } else if (command.type != COMMAND_TICK && class != CMD_CLASS_ATTEMPT &&
+    } else if (command.type != COMMAND_TICK && command.type != COMMAND_SWEEP &&
+               class != CMD_CLASS_VERSIONS && class != CMD_CLASS_ATTEMPT &&
                model_step(model, index)->result.status != KV_LOCKED) {
         oracle_note_executed(sim, group, index);
         if (!sim->is_over) tentative_on_committed(sim, group, entry);

@@ -1,7 +1,7 @@
 /* sim.c - the main loop. It passes each event to the module that handles it, until the cluster has
  * recovered or a check has failed. */
 
-#include "sim_internal.h"
+#include "versions.h"
 
 #include <inttypes.h>
 #include <setjmp.h>
@@ -107,6 +107,8 @@ static void dispatch(struct sim *sim, const struct sim_event *event)
         watchers_on_event(sim, event);
     } else if (event->kind == EVENT_CHECKPOINT) {
         checkpoints_on_event(sim, event);
+    } else if (event->kind == EVENT_VERSIONS) {
+        versions_on_event(sim, event);
     } else if (event->kind == EVENT_OUTAGE) {
         outages_on_event(sim);
     } else if (event->kind == EVENT_SURVEY) {
@@ -204,12 +206,14 @@ static void run(struct sim *sim)
     upgrade_init(sim);
     watchers_init(sim);
     checkpoints_init(sim);
+    versions_init(sim);
     outages_init(sim);
     replace_init(sim);
     run_events(sim);
     sim->result->end_ns = sim->now_ns;
     host_deinit(sim);
     drop_events(sim);
+    versions_deinit(sim);
     oracle_deinit(sim);
     workload_deinit(sim);
     members_deinit(sim);
@@ -256,4 +260,5 @@ void sim_counters_add(struct sim_counters *sum, const struct sim_counters *added
     SIM_ROLLBACK_COUNTERS(SIM_COUNTER_ADD)
     SIM_ZONES_COUNTERS(SIM_COUNTER_ADD)
 #undef SIM_COUNTER_ADD
+    version_counters_add(&sum->versions, &added->versions);
 }

@@ -13,6 +13,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "version_counters.h"
+
 /* Event counters, which show whether a batch of seeds has exercised each feature. */
 #define SIM_COUNTERS(X)         \
     X(events)                   \
@@ -259,6 +261,7 @@ struct sim_counters {
     SIM_ROLLBACK_COUNTERS(SIM_COUNTER_FIELD)
     SIM_ZONES_COUNTERS(SIM_COUNTER_FIELD)
 #undef SIM_COUNTER_FIELD
+    struct version_counters versions;
 };
 
 struct sim_options {

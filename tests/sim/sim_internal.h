@@ -157,6 +157,7 @@ struct swarm {
     bool has_wild_clocks;      /* true if all wall clocks start hours or days off */
     bool reads_are_inline;     /* true if reads run on the event loop, not on another thread */
     uint8_t bootstrap_formats;
+    bool has_versions;  /* true if the clients of versions.c run */
     bool has_long_keys; /* true if the keys have from SHORT_KEY_BYTES_MAX to KEY_BYTES_MAX bytes */
     /* When the operator upgrades the cluster's format; a time after the fault phase means never. */
     uint64_t upgrade_ns;
@@ -726,6 +727,7 @@ struct sim {
     struct sim_upgrade upgrade;
     struct sim_serial serial;
     struct sim_checkpoints checkpoints;
+    struct sim_versions *versions; /* NULL without swarm.has_versions */
     struct sim_outages outages;
     struct sim_replace replace;
     struct sim_expiry expiries[SIM_GROUPS_MAX];

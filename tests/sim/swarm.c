@@ -930,6 +930,20 @@ static void profile_keys(struct swarm *swarm)
     memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s);
 }
 
+/* Configures a run of another profile, with lasting versions. */
+static void profile_versions(struct swarm *swarm)
+{
+    static void (*const applied[])(struct swarm *) = {
+        profile_crash,    profile_snapshots,    profile_expiry,       profile_clocks, profile_full,
+        profile_reshards, profile_transactions, profile_transactions, profile_keys,   profile_rot};
+    struct prng prng;
+    prng_init(&prng, swarm->upgrade_ns);
+    applied[prng_below(&prng, TL_COUNT_OF(applied))](swarm);
+    swarm->has_versions = true;
+    swarm->upgrade_ns /= 8;
+    if (swarm->shards_count > 0) swarm->cross_ppm = TL_MAX(swarm->cross_ppm, 300000);
+}
+
 /* The number of profiles (predefined mixes of faults) in a seed's first random choice. Other
  * profiles use separate random draws, so that recorded seeds keep their behaviour, or run only on
  * request. */
@@ -964,8 +978,8 @@ static const struct profile {
     {"learners", profile_learners},     {"zones", profile_zones},
     {"lasting", profile_lasting},       {"keys", profile_keys},
     {"contention", profile_contention}, {"exchange", profile_exchange},
-    {"watches", profile_watches},       {"expiry", profile_expiry},
-    {"restarts", profile_restarts},
+    {"versions", profile_versions},     {"watches", profile_watches},
+    {"expiry", profile_expiry},         {"restarts", profile_restarts},
 };
 
 static const struct profile *find_profile(const char *name)

@@ -49,8 +49,9 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     if (!sim_is_sharded(sim) || entry_type_of(entry) != ENTRY_COMMAND) return;
     enum tl_err err = command_decode(entry_payload(entry), &command);
     TL_ASSERT(err == TL_OK);
-    /* Skip range deletions, whose bounds may be keys of other tablets. */
-    if (command.type == COMMAND_DELETE_RANGE) return;
+    /* Skip ranges and prefixes, whose bounds may be keys of other tablets. */
+    enum command_class class = command_row(command.type)->class;
+    if (class == CMD_CLASS_RANGE || class == CMD_CLASS_VERSIONS) return;
     struct txn *txn = txn_of_command(&command);
     bool is_valid = command.key.count == 0 || is_of_group(command.key, group);
     if (command.type == COMMAND_GRANT) is_valid = group == command.tag_tablet;

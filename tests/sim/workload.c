@@ -606,13 +606,16 @@ static uint64_t attempt_begin(struct sim *sim, bool may_resend)
 
 /* Encodes the client's write with the format that the node knows, as the HTTP front end does. Every
  * fourth attempt has no format, as if the node had not applied the mark yet. */
-static struct buf *encode_write(const struct client *client, const struct sim_node *node)
+static struct buf *encode_write(const struct sim *sim, const struct client *client,
+                                const struct sim_node *node)
 {
     struct command command = client->command;
     if (host_has_cluster(node) && client->attempt % 4 != 0) {
         struct bytes author = bytes_make("author", client->number % sizeof "author");
         command_set_format(&command, node_formats(node->node), author);
     }
+    if (sim->swarm.has_versions && command.format != 0 && command.type == COMMAND_DELETE_RANGE)
+        command.extent = (enum deletion_extent)(client->attempt % (DELETION_WHOLE + 1));
     return command_encode(&command);
 }
 
@@ -660,7 +663,7 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
         client->command.origin = client->attempt;
         request->type = client->command.type;
         request->may_grow = writes_value(request->type) || request->type == COMMAND_GRANT;
-        request->entry = encode_write(client, &sim->nodes[node]);
+        request->entry = encode_write(sim, client, &sim->nodes[node]);
         request->causal_token_us = client->command.causal_token_us;
         judgement->is_cross = is_cross(sim, &client->command);
         if (judgement->is_cross) attempt->cross_entry = command_encode(&client->command);
