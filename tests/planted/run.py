@@ -3,8 +3,8 @@
 
 A planted bug is a patch in this directory. The text before the diff describes the bug, and has one or more lines
 "Detected-by: COMMAND". The first word of the command is a program that make can build. With the patch applied, the
-command must exit with 1, which is how the simulator and the unit tests report a failure. A command may also be
-`pytest ARGUMENTS` for a system test, or bench/cost.py.
+command must exit with 1, which is how the simulator, the random commands and the unit tests report a failure. A
+command may also be `pytest ARGUMENTS` for a system test, or bench/cost.py.
 
 The copy is in the build directory, which the variable builddir names; the default is build.
 """
@@ -79,7 +79,9 @@ def detects(tree, name, program, *arguments):
 
     began = time.monotonic()
     done = run(tree, *command, *arguments)
-    finding = re.search(r"^(seed \d+: .*|(\[FAIL\]|FAILED) \S+)", done.stdout, re.MULTILINE)
+    finding = re.search(
+        r"^(seed \d+(:| failed) .*|(\[FAIL\]|FAILED) \S+)", done.stdout, re.MULTILINE
+    )
     is_detected = done.returncode == 1 and finding is not None
     verdict = (
         finding[0][:110]
@@ -117,7 +119,7 @@ def check_patches(tree, patches):
 
 def kind_of(patch):
     """Returns the kind of the most demanding test that detects a bug."""
-    programs = {command[0] for command in detectors_of(patch)} - {"trilith-sim"}
+    programs = {command[0] for command in detectors_of(patch)} - {"trilith-sim", "trilith-random"}
     if not programs:
         return "sim"
     return "unit" if all(name.startswith("tests/unit/") for name in programs) else "system"
