@@ -88,9 +88,9 @@ static void send_purge(struct run *run)
 static void require_correct(const struct past_check *check, const char *problem)
 {
     if (problem == NULL) return;
-    fprintf(stderr, "after entry %zu, %s (time %" PRIu64 ", revision %" PRIu64 ")\n",
-            check->models->steps_count, problem, check->select.point.time_us,
-            check->select.point.revision);
+    (void)fprintf(stderr, "after entry %zu, %s (time %" PRIu64 ", revision %" PRIu64 ")\n",
+                  check->models->steps_count, problem, check->select.point.time_us,
+                  check->select.point.revision);
     abort();
 }
 
