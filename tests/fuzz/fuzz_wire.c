@@ -271,11 +271,37 @@ static void try_fetch(struct bytes source)
     if (fetch_reply_decode(source, &reply) == TL_OK && reply.err == TL_OK) {
         /* Match the reply against each kind of request, so that sanitizers can catch invalid
          * reads. */
-        for (fetch.kind = FETCH_ROW; fetch.kind <= FETCH_LEASE; fetch.kind++) {
+        for (fetch.kind = FETCH_ROW; fetch.kind <= FETCH_RULES; fetch.kind++) {
             (void)fetch_is_served(&fetch, &reply.result);
         }
         expect_frame_payload(source, fetch_reply_encode(&reply));
     }
+}
+
+/* Checks that a newly encoded row has the original value, and releases the row. */
+static void expect_value(struct bytes source, struct buf *row)
+{
+    expect_same(source, bytes_skip(buf_bytes(row), ROW_HEADER_BYTES));
+    buf_release(row);
+}
+
+static void try_versions(struct bytes source)
+{
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct versions_key key;
+    if (versions_key_parse(source, &key)) expect_same(source, versions_key_make(key, space));
+
+    struct version_index index;
+    if (version_index_decode(source, &index)) {
+        (void)version_index_has_value(&index, index.first_revision);
+        expect_value(source, version_index_encode(&index, bytes_of("pik"), 0));
+    }
+
+    struct version_rules rules, merged = {.count = 0};
+    if (!version_rules_decode(source, &rules)) return;
+    expect_value(source, version_rules_encode(&rules, 0));
+    version_rules_merge(&merged, &rules);
+    TL_ASSERT(merged.count == rules.count);
 }
 
 static void try_inquiry(struct bytes source)
@@ -563,6 +589,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     try_restore(source);
     try_events(source);
     try_item(source);
+    try_versions(source);
     try_kv_result(source);
     try_votes(source);
     try_row(source);
