@@ -323,6 +323,23 @@ enum tl_err kv_versions_record(struct kv_apply *apply, struct bytes key, enum ve
 
 /* ---- the items of a backup ---- */
 
+/* Advances the clock to the times of a loaded index, which may come from machines whose clocks were
+ * ahead. Clients may write before the sweep has reached the index, and must not get earlier times.
+ * The sweep corrects the times that are far ahead. */
+static void follow_index(struct kv_apply *apply, struct bytes row)
+{
+    struct row_header header;
+    struct version_index index;
+    bool is_valid = row_decode(row, true, &header) == TL_OK &&
+                    version_index_decode(row_value(row, &header), &index);
+    TL_ASSERT(is_valid); /* command_decode() has checked the item */
+    for (uint32_t i = 0; i < index.count; i++) {
+        uint64_t time_us = index.versions[i].time_us;
+        if (time_us <= apply->stamp_us + KV_CLOCK_TOLERANCE_US)
+            apply->group.clock_us = TL_MAX(apply->group.clock_us, time_us);
+    }
+}
+
 enum tl_err kv_versions_load(struct kv_apply *apply, struct bytes env_key, struct bytes row)
 {
     struct kv_row old;
@@ -330,5 +347,6 @@ enum tl_err kv_versions_load(struct kv_apply *apply, struct bytes env_key, struc
     if (err != TL_OK) return err;
     write_item(apply, env_key, old.exists ? old.row : bytes_make(NULL, 0), row);
     if (env_key.data[1] == VERSIONS_RULES) set_rules(apply->versions, buf_copy(row));
+    if (env_key.data[1] == VERSIONS_INDEX) follow_index(apply, row);
     return TL_OK;
 }

@@ -5,6 +5,7 @@
 #include "kv_fixture.h"
 #include "tests/lib/unit.h"
 #include "trilith/wire/formats.h"
+#include "trilith/wire/snapshot_chunk.h"
 
 #define SECOND_US UINT64_C(1000000)
 #define HOUR_US (3600 * SECOND_US)
@@ -319,6 +320,40 @@ Test(kv_versions, setting_a_rule_again_corrects_the_times_of_a_clock_that_was_ah
     cr_assert_eq(found.versions[0].time_us, right_us);
     cr_assert_leq(found.versions[1].time_us, first_rule()->horizon_us);
     cr_assert_lt(first_rule()->horizon_us, clock_us);
+}
+
+/* Loads the index of a key that was deleted at time_us, as a restore does. */
+static void load_index(const char *key, uint64_t time_us)
+{
+    const struct version_index index = {
+        .first_us = time_us,
+        .first_revision = 1,
+        .count = 1,
+        .versions = {{.revision = 1, .time_us = time_us, .change = VERSION_DELETE}}};
+    uint8_t space[ENV_KEY_BYTES_MAX], item[200];
+    struct bytes env_key =
+        versions_key_make((struct versions_key){VERSIONS_INDEX, 0, bytes_of(key)}, space);
+    struct buf *row = version_index_encode(&index, env_key, 0);
+    size_t bytes = snapshot_item_bytes(env_key, buf_bytes(row));
+    cr_assert_leq(bytes, sizeof item);
+    snapshot_item_write(item, env_key, buf_bytes(row));
+    buf_release(row);
+
+    const struct command load = {.type = COMMAND_LOAD,
+                                 .condition_revision = fixture.state.group.revision,
+                                 .value = bytes_make(item, bytes)};
+    cr_assert_eq(run(load).status, KV_CREATED);
+}
+
+Test(kv_versions, a_write_before_the_first_sweep_is_not_older_than_the_restored_versions)
+{
+    uint64_t restored_us = clock_us + KV_CLOCK_TOLERANCE_US / 2;
+    load_index("old", restored_us);
+    load_index("wrong", clock_us + HOUR_US);
+    (void)set_rule("", 5);
+    (void)put("new", "1");
+    cr_assert_eq(read_index("new"), 1);
+    cr_assert_eq(found.versions[0].time_us, restored_us);
 }
 
 Test(kv_versions, the_rules_are_read_again_after_a_start)
