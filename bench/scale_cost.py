@@ -4,7 +4,8 @@
   idle   The mean CPU time of an idle node among 72, compared with that among six.
   puts   The CPU time of the busiest node, divided by the puts of the whole cluster. Each shard has
          --clients connections and the same number of keys. The result for each size is the median
-         of --rounds. --plot writes the curve as SVG.
+         of --rounds. --plot writes the curve as SVG. The target applies to the sizes for which the
+         machine has one core per node: nodes that take turns on a core need more CPU time.
 """
 
 import argparse
@@ -156,6 +157,9 @@ def measure_puts(args):
         flush=True,
     )
     for shards in args.shards:
+        if 3 * shards > len(os.sched_getaffinity(0)):
+            print(f"scale_cost: {shards} shards are not judged, because their nodes share cores")
+            continue
         at_most(
             f"CPU time of the busiest node for a put with {shards} shards, to that with one",
             ratios[shards],
