@@ -130,12 +130,14 @@ static void add_load(struct prefetch *prefetch, struct bytes items)
         prefetch_add_key(prefetch, env_key);
 }
 
-/* Adds the items that a sweep or a purge visits, from the env key `start` on. */
-static void add_visited(struct prefetch *prefetch, struct bytes start, uint64_t items_max)
+/* Adds the items that a sweep or a purge visits, from the env key `start` on. Without `end`, they
+ * end with the kind of `start`. */
+static void add_visited(struct prefetch *prefetch, struct bytes start, struct bytes end,
+                        uint64_t items_max)
 {
     const uint8_t next_kind = (uint8_t)(start.data[0] + 1);
     const struct prefetch_range range = {.start = start,
-                                         .end = bytes_make(&next_kind, 1),
+                                         .end = end.count > 0 ? end : bytes_make(&next_kind, 1),
                                          .items_max = (uint32_t)items_max + 1,
                                          .bytes_max = SIZE_MAX,
                                          .has_no_values = start.data[0] != ENV_KEY_ROW};
@@ -180,11 +182,15 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
     prefetch_set_versions(prefetch, versions_of(rules, &command));
 
     if (command.type == COMMAND_SWEEP) {
-        if (command.items_max > 0) add_visited(prefetch, kv_sweep_start(rules), command.items_max);
+        if (command.items_max > 0)
+            add_visited(prefetch, kv_sweep_start(rules), bytes_make(NULL, 0), command.items_max);
     } else if (command.type == COMMAND_PURGE) {
-        uint8_t space[ENV_KEY_BYTES_MAX];
-        const struct versions_key first = {.item = VERSIONS_INDEX, .key = command.key};
-        add_visited(prefetch, versions_key_make(first, space), SWEEP_ITEMS_MAX);
+        uint8_t spaces[2][ENV_KEY_BYTES_MAX];
+        const struct versions_key start = {.item = VERSIONS_INDEX, .key = command.key};
+        const struct versions_key end = {.item = VERSIONS_INDEX, .key = command.value};
+        add_visited(prefetch, versions_key_make(start, spaces[0]),
+                    end.key.count > 0 ? versions_key_make(end, spaces[1]) : end.key,
+                    SWEEP_ITEMS_MAX);
     } else if (command.extent != DELETION_STEP) {
         prefetch_enlarge_unit(prefetch);
         prefetch_add_rows(prefetch, (struct prefetch_range){.start = command.key,
