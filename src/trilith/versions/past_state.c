@@ -165,6 +165,10 @@ int past_state_read(const struct cli *cli, const struct trilith_range *range,
     int code = (point.revision != 0 ? pass_revision : pass_time)(out_state, &rules);
     if (code == TRILITH_OK) code = indexes_read(cli, range, reading_add, &reading);
     if (code == TRILITH_OK) code = read_rule(out_state, RULES_READ_CLOCK, &rules);
+    if (code == TRILITH_OK && point.revision == 0 && rules.time_us <= point.time_us) {
+        (void)report_error("the cluster's clock was set back while the versions were read");
+        code = TRILITH_ERROR;
+    }
 
     if (code == TRILITH_OK) {
         uint64_t horizon_us = rules_find_covering(&rules, prefix_of(out_state))->horizon_us;
