@@ -205,7 +205,7 @@ INVALID_TRANSACTIONS = {
     "number_as_value": '{"then":[{"op":"put","key":"a","value":1}]}',
     "unknown_operation": '{"then":[{"op":"get","key":"a"},{"op":"fly","key":"a"}]}',
     "string_as_revision": '{"if":[{"key":"a","revision":"1"}]}',
-    "too_many_operations": json.dumps({"then": MANY_PUTS + [{"op": "get", "key": "k"}]}),
+    "too_many_operations": json.dumps({"then": [{"op": "get", "key": "k"}] * 1025}),
     "key_written_twice": json.dumps({"then": MANY_PUTS[:1] * 2}),
     "no_base64": '{"then":[{"op":"put","key":"a","value":"@","encoding":"base64"}]}',
 }
@@ -218,7 +218,7 @@ def test_an_invalid_transaction_is_refused(cluster, case):
 
 
 def test_an_oversized_transaction_is_refused(cluster):
-    r = txn(cluster.nodes[1], {"then": [{"op": "put", "key": "a", "value": "x" * (1 << 20)}]})
+    r = txn(cluster.nodes[1], {"then": [{"op": "put", "key": "a", "value": "x" * (2 << 20)}]})
     assert r.status == 413 and r.json()["error"]["outcome"] == "not_executed"
 
 
