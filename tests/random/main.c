@@ -114,8 +114,7 @@ int main(int argc, char **argv)
         if (!seed_passes(argv[0], &options, totals)) return 1;
     }
 
-    bool has_all =
-        print_counts("commands by type", totals->commands, COMMAND_RELEASE, COMMAND_GET);
+    bool has_all = print_counts("commands by type", totals->commands, COMMAND_RELEASE, COMMAND_GET);
     has_all &= print_counts("results by status", totals->statuses, KV_STATUS_LAST, KV_FOUND);
     printf("%" PRIu64 " flushes, %" PRIu64 " failed splits, %" PRIu64 " snapshots, %" PRIu64
            " defrags, %" PRIu64 " restarts\n",
