@@ -69,10 +69,16 @@ void cli_table_set_bytes(struct cli_table *table, uint32_t row, uint32_t column,
                          size_t count)
 {
     char cell[CLI_TABLE_CELL_BYTES_MAX];
-    size_t shown_count = TL_MIN(count, sizeof cell - 1);
+    size_t shown_count = count;
+    if (count >= sizeof cell) {
+        /* The cut must not divide a character. */
+        shown_count = sizeof cell - sizeof "...";
+        while (shown_count > 0 && (((const uint8_t *)bytes)[shown_count] & 0xc0) == 0x80)
+            shown_count--;
+    }
     for (size_t i = 0; i < shown_count; i++) cell[i] = cli_plain_byte(bytes, count, i);
     cell[shown_count] = '\0';
-    cli_table_set(table, row, column, "%s", cell);
+    cli_table_set(table, row, column, "%s%s", cell, shown_count < count ? "..." : "");
 }
 
 void cli_table_begin(struct cli_table *table, const char *const *heads, uint32_t heads_count)

@@ -256,6 +256,16 @@ def test_purged_value_is_not_shown_and_not_written(keys):
     assert keys.lines("versions", "purge", "--prefix", keys.prefix) == [{"purged": 1}]
 
 
+def test_history_marks_a_cut_value(keys):
+    values = ["x" * 127, "x" * 128, "x" + "\u00e4" * 100, "a\nb"]
+    keys.keep()
+    for value in values:
+        keys.put("k", value.encode())
+    rows = keys.run(0, "", "history", keys / "k").stdout.decode().splitlines()[1:]
+    shown = ["x" * 127, "x" * 124 + "...", "x" + "\u00e4" * 61 + "...", "a.b"]
+    assert [row.split()[-1] for row in rows] == shown
+
+
 def test_changes_are_the_newest_of_all_pages(keys):
     keys.keep()
     rows = [{"key": keys / f"{i:04}", "value": "v"} for i in range(1100)] + [{"keys": 1100}]
