@@ -26,14 +26,15 @@ static bool check_version(const struct cli *cli, const struct trilith_version_in
                         revision);
 }
 
-/* Returns the options of the write. Without --if-match, the key must still be as the index shows
- * it. */
+/* Returns the options of the write. Without --if-match, or with the revision of the newest version,
+ * which may be a deletion, the key must still be as the index shows it. */
 static struct trilith_write_options make_options(const struct cli *cli,
                                                  const struct trilith_version_index *index)
 {
     struct trilith_write_options options = cli->options->write;
-    if (options.if_match != 0 || options.if_absent) return options;
     const struct trilith_version *newest = &index->versions[0];
+    if (options.if_absent || (options.if_match != 0 && options.if_match != newest->revision))
+        return options;
     options.if_match = version_is_present(newest) ? newest->revision : TRILITH_REVISION_ABSENT;
     return options;
 }

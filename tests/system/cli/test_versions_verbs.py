@@ -256,6 +256,18 @@ def test_purged_value_is_not_shown_and_not_written(keys):
     assert keys.lines("versions", "purge", "--prefix", keys.prefix) == [{"purged": 1}]
 
 
+def test_revert_accepts_the_revision_of_the_newest_deletion(keys):
+    keys.keep()
+    revert = ("versions", "revert", keys / "k", f"--revision={keys.put('k', 'good')}")
+    older = keys.write("DELETE", "k")
+    keys.put("k", "other")
+    newest = keys.write("DELETE", "k")
+    keys.run(4, "has changed", *revert, f"--if-match={older}")
+    keys.run(0, "", *revert, f"--if-match={newest}")
+    keys.run(4, "has changed", *revert, f"--if-match={newest}")
+    assert keys.node.get(keys / "k").body == b"good"
+
+
 def test_history_marks_a_cut_value(keys):
     values = ["x" * 127, "x" * 128, "x" + "\u00e4" * 100, "a\nb"]
     keys.keep()
