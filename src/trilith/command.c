@@ -100,6 +100,8 @@ const struct argp_option command_options[] = {
      "read a past state of --prefix from the lasting versions, instead of the archive", 0},
     {"skip-expiring", OPTION_SKIP_EXPIRING, NULL, 0,
      "with --versions, leave out the keys that had a TTL or a lease, such as locks", 0},
+    {"skip-lost", OPTION_SKIP_LOST, NULL, 0,
+     "with --versions, leave out the keys whose past value is purged, displaced or undated", 0},
     {"dir", OPTION_DIR, "DIR", 0, "read the data directory of a stopped node", 0},
     {"salvage", OPTION_SALVAGE, NULL, 0, "with --dir, save what is intact in a damaged directory",
      0},
@@ -358,6 +360,15 @@ static uint64_t parse_time_ms(const struct value *value)
     return time_ms;
 }
 
+/* Parses a value of --since, for which a day without a time means the beginning of that day. For
+ * --until, it could as well mean the end. */
+static uint64_t parse_since_ms(struct value value)
+{
+    if (strcasecmp(value.text, "today") == 0) value.text = "today 00:00";
+    if (strcasecmp(value.text, "yesterday") == 0) value.text = "yesterday 00:00";
+    return parse_time_ms(&value);
+}
+
 /* Stores a value of --cluster, which may also be the whole id that `status` shows. */
 static void set_cluster(const struct value *value)
 {
@@ -422,6 +433,7 @@ static void set_flag(struct cli_options *options, int key)
     options->ls.count |= key == OPTION_COUNT;
     options->versions.is_exported |= key == OPTION_VERSIONS;
     options->versions.skips_expiring |= key == OPTION_SKIP_EXPIRING;
+    options->versions.skips_lost |= key == OPTION_SKIP_LOST;
     options->has_backup |= key == OPTION_BACKUP;
     options->schedule.is_log |= key == OPTION_LOG;
     options->sources.has_archive |= key == OPTION_ARCHIVE;
@@ -919,7 +931,7 @@ bool command_check(struct cli_command *command)
     /* For a watch, --since is a position instead, which only a node can check. */
     const struct value since = {command, "since", command->options.watch.since};
     if (since.text != NULL && command->verb->run != cli_watch)
-        command->options.archive.since_ms = parse_time_ms(&since);
+        command->options.archive.since_ms = parse_since_ms(since);
     if (command->error[0] != '\0') return false;
     const struct cli_archive *archive = &command->options.archive;
     if (archive->until_ms != 0 && archive->since_ms > archive->until_ms)
@@ -952,7 +964,14 @@ bool command_begin(struct cli_command *command)
     if (uses_lmdb && store_check_library(&fault) != TL_OK) return report_error("%s", fault.reason);
 
     bool is_writing = verb->run == cli_archive_run || verb->run == cli_archive_follow;
-    return !command_uses_archive(command) || archive_begin(command->cli, is_writing);
+    if (!command_uses_archive(command) || archive_begin(command->cli, is_writing)) return true;
+    if (verb->run == cli_export && (command->given & BIT(OPTION_ARCHIVE)) == 0 &&
+        (command->given & (BIT(OPTION_UNTIL) | BIT(OPTION_UNTIL_REVISION))) != 0) {
+        (void)fputs("trilith: hint: a past state comes from the archive, unless --versions selects "
+                    "the lasting versions of a --prefix\n",
+                    stderr);
+    }
+    return false;
 }
 
 void command_end(struct cli_command *command)

@@ -10,6 +10,7 @@
 #define OPTIONS_IMPLYING (BIT(OPTION_UNTIL) | BIT(OPTION_UNTIL_REVISION) | BIT(OPTION_ALL_ENTRIES))
 #define OPTIONS_OF_ARCHIVE (OPTIONS_HISTORY | BIT(OPTION_IDENTITY))
 #define OPTIONS_OF_DIR (BIT(OPTION_SALVAGE) | BIT(OPTION_STOP_BEFORE))
+#define OPTIONS_SKIP (BIT(OPTION_SKIP_EXPIRING) | BIT(OPTION_SKIP_LOST))
 
 /* Returns the name of the first given option of the set, or NULL. */
 static const char *find_given(const struct cli_command *command, option_set set)
@@ -189,8 +190,8 @@ static bool check_source_options(struct cli_command *command, uint32_t sources_c
 static bool check_versions(struct cli_command *command)
 {
     const option_set times = BIT(OPTION_UNTIL) | BIT(OPTION_UNTIL_REVISION);
-    const option_set own = times | OPTIONS_RANGE | BIT(OPTION_VERSIONS) |
-                           BIT(OPTION_SKIP_EXPIRING) | BIT(OPTION_FORMAT);
+    const option_set own =
+        times | OPTIONS_RANGE | BIT(OPTION_VERSIONS) | OPTIONS_SKIP | BIT(OPTION_FORMAT);
     if (!check_absent(command, ~own, "and --versions exclude each other")) return false;
     if (command->options.exports_etcd)
         return command_refuse(command, "--format etcd and --versions exclude each other");
@@ -220,7 +221,7 @@ bool command_check_sources(struct cli_command *command)
     const struct verb *verb = command->verb;
     if (verb->sources == 0) return true;
     if (command->options.versions.is_exported) return check_versions(command);
-    if (!check_absent(command, BIT(OPTION_SKIP_EXPIRING), "needs --versions")) return false;
+    if (!check_absent(command, OPTIONS_SKIP, "needs --versions")) return false;
     if (verb->run == cli_backup && !check_not_action(command)) return false;
     command->options.sources.has_archive |= find_given(command, OPTIONS_IMPLYING) != NULL;
     if (verb->run == cli_recover && !check_recover(command)) return false;

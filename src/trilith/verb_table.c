@@ -245,7 +245,7 @@ const struct verb verbs[] = {
      1, 2,
      .options = OPTIONS_READ | OPTIONS_RANGE | OPTIONS_SOURCE | OPTIONS_DAMAGE |
                 BIT(OPTION_INDEPENDENT_PAGES) | BIT(OPTION_FORMAT) | BIT(OPTION_OPEN) |
-                BIT(OPTION_VERSIONS) | BIT(OPTION_SKIP_EXPIRING),
+                BIT(OPTION_VERSIONS) | BIT(OPTION_SKIP_EXPIRING) | BIT(OPTION_SKIP_LOST),
      .timeout_ms = LONG_TIMEOUT_MS, .sources = SOURCES_ALL,
      .summary = "write present or earlier keys as JSON, or for etcd",
      .examples = "export --prefix shop/ shop.jsonl\n"

@@ -136,6 +136,7 @@ struct cli_options {
         bool has_count;
         bool is_exported;    /* --versions */
         bool skips_expiring; /* --skip-expiring */
+        bool skips_lost;     /* --skip-lost */
     } versions;
     uint64_t revision;
     enum cli_leased leased;

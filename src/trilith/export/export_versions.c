@@ -43,13 +43,24 @@ static int export_keys(struct export_file *file, const struct past_state *state)
 /* Checks that every key is known or may be left out. Returns an exit code. */
 static int check_keys(const struct past_state *state)
 {
-    bool skips_expiring = state->cli->options->versions.skips_expiring;
-    int code = past_state_check(state, skips_expiring ? PAST_BIT(PAST_EXPIRING) : 0);
-    for (uint32_t i = 0; i < state->keys_count && !skips_expiring; i++) {
-        if (state->keys[i].choice.verdict != PAST_EXPIRING) continue;
+    const uint32_t expiring = PAST_BIT(PAST_EXPIRING);
+    const uint32_t lost = PAST_BIT(PAST_PURGED) | PAST_BIT(PAST_DISPLACED) | PAST_BIT(PAST_UNDATED);
+    const struct cli_options *options = state->cli->options;
+    uint32_t skipped = (options->versions.skips_expiring ? expiring : 0) |
+                       (options->versions.skips_lost ? lost : 0);
+    int code = past_state_check(state, skipped);
+
+    uint32_t found = 0;
+    for (uint32_t i = 0; i < state->keys_count; i++)
+        found |= PAST_BIT(state->keys[i].choice.verdict);
+    if ((found & ~skipped & expiring) != 0) {
         (void)fputs("trilith: hint: --skip-expiring leaves out the keys with a TTL or a lease\n",
                     stderr);
-        break;
+    }
+    if ((found & ~skipped & lost) != 0) {
+        (void)fputs("trilith: hint: --skip-lost leaves out the keys whose past value is purged, "
+                    "displaced or undated\n",
+                    stderr);
     }
     return code;
 }

@@ -11,6 +11,7 @@
 #include "indexes.h"
 #include "rules.h"
 #include "trilith/base/alloc.h"
+#include "trilith/base/clock.h"
 
 #define LIMIT_DEFAULT 100u
 #define LIMIT_MAX (UINT32_MAX / 4)
@@ -117,6 +118,10 @@ static int check_rules(const struct cli *cli, struct bytes prefix)
         (void)report_error("no rule keeps the versions of %s", key_text_of(prefix).text);
         rules_suggest();
         code = TRILITH_NOT_FOUND;
+    } else if (code == TRILITH_OK && rules_find_covering(&rules, prefix) == NULL) {
+        report_warning("no single rule covers all of %s, so keys without a rule are left out; "
+                       "`trilith versions list` shows the rules",
+                       key_text_of(prefix).text);
     }
     rules_clear(&rules);
     return code;
@@ -136,6 +141,15 @@ int cli_versions_changes(struct cli *cli)
                               .limit = (uint32_t)TL_MIN(limit, LIMIT_MAX)};
     const struct trilith_range range = {.prefix = prefix.data, .prefix_bytes = prefix.count};
     code = indexes_read(cli, &range, changes_add_index, &changes);
+
+    /* A later time is valid if it has changes, because the cluster's clock may be ahead. */
+    uint64_t now_us = clock_wall_ns() / 1000u;
+    if (code == TRILITH_OK && changes.found_count == 0 && changes.first_us > now_us) {
+        (void)report_error("--since means %s, which is in the future; it is now %s",
+                           version_time_text(changes.first_us).text,
+                           version_time_text(now_us).text);
+        code = TRILITH_ERROR;
+    }
 
     changes_cut(&changes, changes.limit);
     if (code == TRILITH_OK) changes_print(&changes, cli->format);

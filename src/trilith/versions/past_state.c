@@ -18,6 +18,7 @@
 
 #define SKEW_MS 1000u /* how long `--until now` waits for a cluster whose clock is behind ours */
 #define NAMED_KEYS_MAX 10u
+#define OLDER_STATES "; export an older state from a backup or from the log archive"
 
 struct past_point past_point_of_options(const struct cli_options *options)
 {
@@ -48,7 +49,7 @@ static bool check_rule(const struct past_state *state, const struct rule *rule)
     if (point.revision == 0) {
         return point.time_us >= rule->horizon_us ||
                report_error("the state of %s is before the horizon; the versions have the states "
-                            "from %s on (compacted)",
+                            "from %s on (compacted)" OLDER_STATES,
                             version_time_text(point.time_us).text,
                             version_time_text(rule->horizon_us).text);
     }
@@ -56,7 +57,7 @@ static bool check_rule(const struct past_state *state, const struct rule *rule)
         return report_error("a cluster with shards has no common revision; use --until");
     return point.revision >= rule->horizon_revision ||
            report_error("revision %" PRIu64 " is before the horizon; the versions have the states "
-                        "from revision %" PRIu64 " on (compacted)",
+                        "from revision %" PRIu64 " on (compacted)" OLDER_STATES,
                         point.revision, rule->horizon_revision);
 }
 
@@ -195,16 +196,17 @@ static bool report_keys(const struct past_state *state, enum past_verdict verdic
         [PAST_PURGED] = "had a value that has been purged (compacted)",
         [PAST_DISPLACED] = "had a version that later writes have displaced (compacted)",
         [PAST_UNDATED] = "changed at an unknown time (compacted)"};
+    /* The user has to find the value of each lost key elsewhere, and thus needs all their names. */
+    uint32_t named_max = is_skipped && verdict != PAST_EXPIRING ? UINT32_MAX : NAMED_KEYS_MAX;
     struct strbuf names = {.count = 0};
     uint32_t count = 0;
     for (uint32_t i = 0; i < state->keys_count; i++) {
-        if (state->keys[i].choice.verdict != verdict || ++count > NAMED_KEYS_MAX) continue;
+        if (state->keys[i].choice.verdict != verdict || ++count > named_max) continue;
         strbuf_printf(&names, "\n  %s", past_key_text(&state->keys[i]).text);
     }
     if (count == 0) return false;
 
-    if (count > NAMED_KEYS_MAX)
-        strbuf_printf(&names, "\n  and %" PRIu32 " more", count - NAMED_KEYS_MAX);
+    if (count > named_max) strbuf_printf(&names, "\n  and %" PRIu32 " more", count - named_max);
     const char *list = (const char *)names.data;
     if (is_skipped) {
         report_warning("leaving out the keys that %s:%s", reasons[verdict], list);

@@ -4,6 +4,7 @@ get --revision and export --versions."""
 import base64
 import contextlib
 import json
+import os
 import re
 import subprocess
 import time
@@ -268,6 +269,13 @@ def test_revert_accepts_the_revision_of_the_newest_deletion(keys):
     assert keys.node.get(keys / "k").body == b"good"
 
 
+def test_since_is_not_in_the_future(keys):
+    keys.keep()
+    keys.put("k", "v")
+    words = ("versions", "changes", keys.prefix, "--since")
+    assert keys.run(1, "2099-01-01T00:00:00.000Z", *words, "2099-01-01 UTC").stdout == b""
+
+
 def test_history_marks_a_cut_value(keys):
     values = ["x" * 127, "x" * 128, "x" + "\u00e4" * 100, "a\nb"]
     keys.keep()
@@ -359,6 +367,7 @@ def test_export_refuses_a_state_that_is_not_known(keys, tmp_path):
     before = moment()
     keys.keep(2)
     refused("before the horizon", "--until", before)
+    refused("from a backup", "--until", before)
     refused("in the future", f"--until=@{time.time() + 3600:.0f}")
     refused("with shards" if keys.is_sharded else "in the future", "--until-revision=999999999")
     keys.run(1, "no single rule", "export", "--versions", "--until=now", "--prefix=test_", "-")
@@ -375,6 +384,23 @@ def test_export_refuses_a_state_that_is_not_known(keys, tmp_path):
     keys.put("a", "3")
     refused(f'displaced (compacted):\n  "{keys / "a"}"', "--until", until, "--skip-expiring")
     assert keys.state("--until", until, "--skip-expiring", "--start", keys / "b") == {}
+
+
+def test_export_leaves_out_lost_keys_on_request(keys):
+    keys.keep(2)
+    purged = [f"purged{i}" for i in range(11)]
+    for name in ("kept", "displaced", *purged):
+        keys.put(name, "1")
+    until = moment()
+    for name in ("displaced", "displaced", *purged):
+        keys.put(name, "2")
+    keys.run(0, "", "versions", "purge", "--prefix", keys / "purged")
+
+    words = keys.export_words("--until", until, "-")
+    keys.run(1, "--skip-lost", *words)
+    named = keys.run(0, "", *words, "--skip-lost").stderr.decode()
+    assert all(f'"{keys / name}"' in named for name in ("displaced", *purged))
+    assert keys.state("--until", until, "--skip-lost") == {"kept": "1"}
 
 
 def test_export_never_has_a_part_of_a_transaction(keys):
@@ -450,6 +476,23 @@ def test_export_names_a_time_before_a_separated_transaction():
             expect(code, text, [node], *EXPORT)
 
 
+def test_undated_key_is_lost():
+    with fake_node([index_of("p/a", (11, {"adopted": True}), (5, {}))]) as node:
+        expect(1, "--skip-lost", [node], *EXPORT)
+        expect(0, "unknown time", [node], *EXPORT, "--skip-lost")
+
+
+@pytest.mark.parametrize("day, days", [("today", 0), ("yesterday", 1)])
+def test_since_takes_a_day_from_its_beginning(day, days):
+    # In this zone it is about noon, so that the day cannot end during the test.
+    east = 12 - time.gmtime().tm_hour
+    midnight = ((int(time.time()) + 3600 * east) // 86400 - days) * 86400 - 3600 * east
+    with fake_node([index_of("p/a", (midnight, {}), (midnight - 1, {}))]) as node:
+        words = ("-o", "json", "versions", "changes", "p/", "--since", day)
+        done = expect(0, "", [node], *words, env={**os.environ, "TZ": f"ZONE{-east:+}"})
+        assert json.loads(done.stdout)["revision"] == midnight
+
+
 def test_value_that_vanishes_is_neither_written_nor_exported():
     gone = 410, {"error": {"code": "compacted", "message": "the version is gone"}}
     with fake_node([index_of("p/a", (6, {}), (5, {}))], value=gone) as node:
@@ -506,6 +549,8 @@ def test_author_stays_text():
         ("export --versions --until now --prefix p/ --archive -", "exclude each other"),
         ("export --versions --until now --prefix p/ monday.backup -", "no other source"),
         ("export --skip-expiring -", "needs --versions"),
+        ("export --skip-lost -", "needs --versions"),
+        ("versions changes p/ --until yesterday", "takes a time"),
     ],
 )
 def test_wrong_command_is_refused(line, text):
