@@ -165,7 +165,9 @@ static int list_versions(struct cli *cli, struct bytes key)
         code = list_lasting(cli, key, &lasting);
     } else if (code == TRILITH_OK) {
         code = list_recent(cli, key);
-        if (code == TRILITH_OK || code == TRILITH_NOT_FOUND) key_history_suggest_rule(cli, key);
+        if (code == TRILITH_OK ||
+            (code == TRILITH_NOT_FOUND && !key_history_suggest_changes(cli, key)))
+            key_history_suggest_rule(cli, key);
     }
     key_history_clear(&lasting);
     return code;
@@ -413,7 +415,13 @@ static int list_deletions(struct cli *cli)
 
 int cli_history_key(struct cli *cli, const void *key, size_t key_bytes)
 {
-    return key != NULL ? list_versions(cli, bytes_make(key, key_bytes)) : list_deletions(cli);
+    if (key != NULL) return list_versions(cli, bytes_make(key, key_bytes));
+
+    int code = list_deletions(cli);
+    const struct trilith_range range = cli_range(cli);
+    if (range.prefix != NULL && (code == TRILITH_OK || code == TRILITH_NOT_FOUND))
+        (void)key_history_suggest_changes(cli, bytes_make(range.prefix, range.prefix_bytes));
+    return code;
 }
 
 int cli_history(struct cli *cli)

@@ -7,10 +7,11 @@
 
 #include "../common/report.h"
 #include "../common/retry.h"
-#include "trilith/base/strbuf.h"
 #include "trilith/base/utf8.h"
 
 #define PAGE_INDEXES_MAX 1000u
+/* The characters that need no quotes in sh. */
+#define WORD_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-:@+,"
 
 /* Decodes a page. Returns NULL after a failed request, or after it has made *status a failure. */
 static const struct trilith_versions_page *decode_page(struct trilith_response *response,
@@ -59,6 +60,17 @@ enum trilith_status index_read(const struct cli *cli, struct bytes key,
     const struct trilith_versions_page *page = decode_page(out_response, &status);
     *out_index = page != NULL && page->indexes_count == 1 ? page->indexes : NULL;
     return status;
+}
+
+bool indexes_exist(const struct cli *cli, struct bytes prefix)
+{
+    const struct trilith_range range = {.prefix = prefix.data, .prefix_bytes = prefix.count};
+    struct trilith_response response;
+    enum trilith_status status = trilith_versions_scan(cli->client, &range, NULL, 0, 1, &response);
+    const struct trilith_versions_page *page = decode_page(&response, &status);
+    bool has_index = page != NULL && page->indexes_count > 0;
+    trilith_response_clear(&response);
+    return has_index;
 }
 
 /* ---- output ---- */
@@ -116,4 +128,31 @@ struct key_text key_text_of(struct bytes key)
                    count < key.count ? "..." : "");
     utf8_mask_unprintable(result.text);
     return result;
+}
+
+void key_add_quoted(struct strbuf *out_text, struct bytes key)
+{
+    bool is_word = key.count > 0, is_printable = utf8_is_valid(key);
+    for (size_t i = 0; i < key.count; i++) {
+        is_printable &= cli_plain_byte(key.data, key.count, i) == (char)key.data[i];
+        is_word &= is_printable && strchr(WORD_CHARACTERS, key.data[i]) != NULL;
+    }
+    if (is_word) {
+        strbuf_add(out_text, key);
+        return;
+    }
+
+    /* An octal escape ends after three digits in every shell, which a hexadecimal one does not. */
+    strbuf_add(out_text, bytes_of(is_printable ? "'" : "$'"));
+    for (size_t i = 0; i < key.count; i++) {
+        uint8_t byte = key.data[i];
+        if (is_printable && byte == '\'') {
+            strbuf_add(out_text, bytes_of("'\\''"));
+        } else if (!is_printable && (byte < ' ' || byte > '~' || strchr("'\\!", byte) != NULL)) {
+            strbuf_printf(out_text, "\\%03o", byte);
+        } else {
+            strbuf_add_byte(out_text, byte);
+        }
+    }
+    strbuf_add_byte(out_text, '\'');
 }

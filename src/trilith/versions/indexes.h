@@ -9,6 +9,7 @@
 #include "../catalog/file_name.h"
 #include "../common/cli.h"
 #include "../keys/revision.h"
+#include "trilith/base/strbuf.h"
 
 /* Passes each index of the range to on_index, in the order of the keys. An index is valid until the
  * callback returns. Returns an exit code after printing any error. */
@@ -20,6 +21,9 @@ int indexes_read(const struct cli *cli, const struct trilith_range *range,
 enum trilith_status index_read(const struct cli *cli, struct bytes key,
                                struct trilith_response *out_response,
                                const struct trilith_version_index **out_index);
+
+/* Returns whether any key with the prefix is known to have an index. It prints no error. */
+bool indexes_exist(const struct cli *cli, struct bytes prefix);
 
 /* Formats a time to the millisecond. With this text, --until includes the time. */
 static inline struct time_text version_time_text(uint64_t time_us)
@@ -48,5 +52,8 @@ struct key_text {
 
 /* Formats a key or a prefix for a message: quoted, in one line, and shortened if necessary. */
 struct key_text key_text_of(struct bytes key);
+
+/* Appends a key as one printable word of a POSIX shell. No command can receive a key with a NUL. */
+void key_add_quoted(struct strbuf *out_text, struct bytes key);
 
 #endif

@@ -128,6 +128,28 @@ static void keep_print(const struct keep *keep, bool had_rule)
     }
 }
 
+/* Warns if no key has the prefix, which may then be mistyped or be meant as a pattern. */
+static void keep_warn_if_empty(const struct keep *keep)
+{
+    const struct trilith_scan_options options = {.prefix = keep->prefix.data,
+                                                 .prefix_bytes = keep->prefix.count,
+                                                 .limit = 1,
+                                                 .keys_only = true,
+                                                 .independent_pages = true};
+    struct trilith_response response;
+    enum trilith_status status = trilith_scan(keep->cli->client, &options, &response);
+    json_t *page =
+        status == TRILITH_OK && response.body != NULL ? cli_parse_items(&response) : NULL;
+    if (page != NULL && json_array_size(json_object_get(page, "items")) == 0) {
+        (void)fflush(stdout); /* main() checks standard output at the end. */
+        (void)fprintf(stderr,
+                      "trilith: versions: no key begins with %s yet; a prefix has no wildcards\n",
+                      key_text_of(keep->prefix).text);
+    }
+    json_decref(page);
+    trilith_response_clear(&response);
+}
+
 static int keep_run(struct keep *keep)
 {
     int code = keep_read(keep);
@@ -143,6 +165,7 @@ static int keep_run(struct keep *keep)
     if (code != TRILITH_OK) return code;
     if (!keep_check(keep)) return TRILITH_ERROR;
     keep_print(keep, had_rule);
+    if (keep->count > 0 && keep->prefix.count > 0) keep_warn_if_empty(keep);
     return TRILITH_OK;
 }
 

@@ -10,9 +10,6 @@
 #include "trilith/base/alloc.h"
 #include "trilith/base/utf8.h"
 
-/* The characters that need no quotes in sh. */
-#define WORD_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-:@+,"
-
 int key_history_read(const struct cli *cli, struct bytes key, struct key_history *out_history)
 {
     *out_history = (struct key_history){.cli = cli};
@@ -54,9 +51,12 @@ static void print_line(const struct key_history *history, size_t i,
     const struct trilith_version *version = &history->index->versions[i];
     const char *cluster = history->response.cluster;
     json_t *line = json_object();
-    cli_json_put(
-        line, "position",
-        json_sprintf("%" PRIu64 "%s%s", version->revision, cluster[0] != '\0' ? "@" : "", cluster));
+    /* With a position, `get --at` may still find a purged value in the short history. */
+    if (!version->is_purged) {
+        cli_json_put(line, "position",
+                     json_sprintf("%" PRIu64 "%s%s", version->revision,
+                                  cluster[0] != '\0' ? "@" : "", cluster));
+    }
     version_add_fields(line, version);
     if (history->counters[i] != 0)
         cli_json_put(line, "version", json_integer((json_int_t)history->counters[i]));
@@ -110,19 +110,59 @@ static int list_version(const struct key_history *history, size_t i, struct cli_
     return code;
 }
 
-/* Prints the command that undoes the last change, if the version before that can be reverted to. */
-static void suggest_revert(const struct trilith_version_index *index)
+/* Returns whether an earlier version is known to have the value, the content type and the kind of
+ * lifetime of the newest version, so that a revert to it would change nothing. */
+static bool is_repeated(const struct key_history *history, const struct trilith_version *earlier)
 {
-    if (index->versions_count < 2) return;
-    const struct trilith_version *newest = &index->versions[0], *before = &index->versions[1];
+    const struct trilith_version_index *index = history->index;
+    const struct trilith_version *pair[] = {&index->versions[0], earlier};
+    if (revision_explain(pair[0]) != NULL || revision_explain(earlier) != NULL ||
+        pair[0]->value_bytes != earlier->value_bytes || pair[0]->has_expiry != earlier->has_expiry)
+        return false;
+
+    struct trilith_response values[2];
+    bool is_read = true;
+    for (size_t i = 0; i < 2; i++) {
+        is_read &= trilith_get_version(history->cli->client, index->key, index->key_bytes,
+                                       pair[i]->revision, &values[i]) == TRILITH_OK;
+    }
+    bool is_same = is_read && strcmp(values[0].content_type, values[1].content_type) == 0 &&
+                   bytes_equal(bytes_make(values[0].body, values[0].body_bytes),
+                               bytes_make(values[1].body, values[1].body_bytes));
+    for (size_t i = 0; i < 2; i++) trilith_response_clear(&values[i]);
+    return is_same;
+}
+
+/* Prints a command on standard error. The key follows `--` if it would be read as an option. */
+static void print_command(const char *before, struct bytes key, const char *options,
+                          const char *after)
+{
+    struct strbuf word = {.count = 0};
+    key_add_quoted(&word, key);
+    if (key.count > 0 && key.data[0] == '-') {
+        (void)fprintf(stderr, "%s%s -- %s%s\n", before, options, (const char *)word.data, after);
+    } else {
+        (void)fprintf(stderr, "%s %s%s%s\n", before, (const char *)word.data, options, after);
+    }
+    strbuf_clear(&word);
+}
+
+/* Prints the command that puts back the newest version which differs from the present state, if
+ * that version can be reverted to. */
+static void suggest_revert(const struct key_history *history)
+{
+    const struct trilith_version_index *index = history->index;
+    size_t i = 1;
+    while (i < index->versions_count && is_repeated(history, &index->versions[i])) i++;
+    if (i >= index->versions_count || strlen(index->key) != index->key_bytes) return;
+    const struct trilith_version *newest = &index->versions[0], *before = &index->versions[i];
     if (revision_explain(before) != NULL || before->has_expiry) return;
 
-    bool is_word = index->key[0] != '-' && strspn(index->key, WORD_CHARACTERS) == index->key_bytes;
-    (void)fprintf(stderr,
-                  "To undo the last change: trilith versions revert %s --revision %" PRIu64
-                  " --if-match %" PRIu64 "\n",
-                  is_word ? index->key : "KEY", before->revision,
-                  version_is_present(newest) ? newest->revision : 0);
+    char options[80];
+    (void)snprintf(options, sizeof options, " --revision %" PRIu64 " --if-match %" PRIu64,
+                   before->revision, version_is_present(newest) ? newest->revision : 0);
+    print_command("To undo the last change: trilith versions revert", bytes_of(index->key), options,
+                  "");
 }
 
 int key_history_print(const struct key_history *history)
@@ -146,7 +186,7 @@ int key_history_print(const struct key_history *history)
             stderr, "The last purge was at %s%s%s.\n", version_time_text(index->purged_us).text,
             index->purged_by != NULL ? ", by " : "", index->purged_by != NULL ? author.text : "");
     }
-    if (history->cli->format == CLI_FORMAT_TABLE) suggest_revert(index);
+    if (history->cli->format == CLI_FORMAT_TABLE) suggest_revert(history);
     return TRILITH_OK;
 }
 
@@ -158,4 +198,13 @@ void key_history_suggest_rule(const struct cli *cli, struct bytes key)
         rules_suggest();
     }
     rules_clear(&rules);
+}
+
+bool key_history_suggest_changes(const struct cli *cli, struct bytes prefix)
+{
+    if (cli->format == CLI_FORMAT_JSON || !indexes_exist(cli, prefix)) return false;
+    (void)fflush(stdout); /* main() checks standard output at the end. */
+    print_command("trilith: hint: `trilith versions changes", prefix, "",
+                  "` lists who changed the keys with this prefix");
+    return true;
 }

@@ -32,5 +32,8 @@ int key_history_print(const struct key_history *history);
 
 /* Tells the user how to create a rule, if the nodes support rules and none covers the key. */
 void key_history_suggest_rule(const struct cli *cli, struct bytes key);
+/* Points to `versions changes` if keys with the prefix have lasting versions. Returns whether it
+ * has printed that hint. */
+bool key_history_suggest_changes(const struct cli *cli, struct bytes prefix);
 
 #endif

@@ -7,12 +7,36 @@
 #include "trilith/base/strbuf.h"
 
 static const char copies_note[] =
-    "trilith: versions: a present value is never purged, and copies of earlier values remain in:\n"
+    "trilith: versions: if a value was a secret, replace the secret, because copies remain in:\n"
+    "  - the short history, where `get --at` and watches still read them; a quiet cluster keeps\n"
+    "    them indefinitely, but without shards, `etcdctl compaction REVISION` hides them\n"
     "  - the Raft logs, until the nodes discard those entries\n"
-    "  - the short history, which `get --at` and watches read, until newer changes displace them\n"
     "  - freed pages of the nodes' files, until they are reused\n"
     "  - backups and archives, until you delete them\n"
-    "If a value was a secret, replace that secret.\n";
+    "A present value is never purged.\n";
+
+/* Returns the likely reason why a purge has found no value. */
+static const char *explain_nothing(const struct cli *cli, struct bytes subject, bool is_key)
+{
+    static const char present[] =
+        "a present value is never purged; overwrite or delete the key, and purge again";
+    static const char unknown[] = "check the spelling; `trilith versions list` shows the rules";
+    if (!is_key) return indexes_exist(cli, subject) ? present : unknown;
+
+    struct trilith_response response;
+    const struct trilith_version_index *index;
+    (void)index_read(cli, subject, &response, &index); /* A failure only makes the hint vaguer. */
+    const char *reason = unknown;
+    if (index != NULL) {
+        reason = version_is_present(&index->versions[0])
+                     ? present
+                     : "the key is deleted, and its values are purged already";
+    } else if (indexes_exist(cli, subject)) {
+        reason = "other keys begin with this text, and --prefix purges all of them";
+    }
+    trilith_response_clear(&response);
+    return reason;
+}
 
 static void print_result(const struct cli *cli, const json_t *root)
 {
@@ -53,9 +77,19 @@ int cli_versions_purge(struct cli *cli)
     json_t *root = cli_take_page(&response, status, "versions", &code);
     if (status == TRILITH_UNKNOWN)
         (void)report_error("some of the values may have been purged; repeat the command");
-    if (root != NULL) print_result(cli, root);
-    json_decref(root);
 
     /* Only a node that is too old responds with 404, which does not mean that nothing is kept. */
-    return code == TRILITH_NOT_FOUND ? TRILITH_ERROR : code;
+    if (root == NULL) return code == TRILITH_NOT_FOUND ? TRILITH_ERROR : code;
+
+    if (cli_json_number(root, "purged") > 0) {
+        print_result(cli, root);
+    } else {
+        (void)report_error("nothing was purged, because the lasting versions have no earlier value "
+                           "of %s%s",
+                           is_key ? "" : "any key under ", key_text_of(subject).text);
+        (void)fprintf(stderr, "trilith: hint: %s\n", explain_nothing(cli, subject, is_key));
+        code = TRILITH_NOT_FOUND;
+    }
+    json_decref(root);
+    return code;
 }

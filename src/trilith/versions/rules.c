@@ -120,6 +120,8 @@ int rules_read(const struct cli *cli, struct bytes prefix, enum rules_clock cloc
                            "`trilith upgrade finish`");
     } else if (status != TRILITH_OK) {
         code = cli_report(&response, status, report_verb());
+        if (response.http_status == 403 && prefix.count == 0)
+            (void)fputs("trilith: hint: give a prefix that the token may read\n", stderr);
     } else if (rules_parse(&response, rules) || report_error("the response is malformed")) {
         code = TRILITH_OK;
     }

@@ -115,6 +115,7 @@ def test_first_section_of_the_manual_finds_and_undoes_a_change(new_cluster):
     token = ["--ca", cluster.keys.ca_file, "--token-file", f"{cluster.dir}/token"]
     expect(0, "POOL=4", [node], *token, "export", "--versions", "--until=now", "--prefix=cfg/", "-")
     expect(0, "ready", [node], *token, "versions", "list", "cfg/")
+    expect(1, "give a prefix", [node], *token, "versions", "list")
     for words in (["purge", "cfg/web.env"], ["keep", "cfg/", "--count=0"], ["changes", "other/"]):
         expect(1, "forbidden", [node], *token, "versions", *words, stdin=subprocess.DEVNULL)
 
@@ -164,7 +165,7 @@ def test_destroying_versions_asks_on_a_terminal(keys, words):
         assert terminal.wait() == code
     path = f"/v1/versions/{keys / 'k'}?revision={first}"
     wait_for(lambda: keys.node.request("GET", path).status == 410, 30, "the value to be deleted")
-    assert Terminal("", *words, "--yes").wait() == 0
+    assert Terminal("", *words, "--yes").wait() == (3 if "purge" in words else 0)
 
 
 def test_history_keeps_the_fields_of_the_short_history(keys):
@@ -257,6 +258,76 @@ def test_purged_value_is_not_shown_and_not_written(keys):
     assert keys.lines("versions", "purge", "--prefix", keys.prefix) == [{"purged": 1}]
 
 
+def test_purge_names_what_hides_the_short_history(keys):
+    keys.keep()
+    keys.put("k", "secret")
+    replaced = keys.put("k", "present")
+    get = ("get", keys / "k", "--at", keys.lines("history", keys / "k")[0]["position"])
+    note = keys.run(0, "indefinitely", "versions", "purge", keys / "k").stderr.decode()
+    assert "replace the secret" in note.splitlines()[0] and "etcdctl compaction" in note
+    assert ["position" in line for line in keys.lines("history", keys / "k")] == [False, True]
+    keys.run(0, "secret", *get)
+
+    response = keys.node.request("POST", "/v3/kv/compaction", json.dumps({"revision": replaced}))
+    assert (response.status == 200) != keys.is_sharded, response
+    keys.run(*((0, "secret") if keys.is_sharded else (1, "compacted")), *get)
+
+
+def test_purge_of_nothing_fails_and_says_why(keys):
+    def refused(text, *words):
+        assert keys.run(3, text, "versions", "purge", *words).stdout == b""
+
+    keys.keep()
+    keys.put("db/k", "secret")
+    refused("spelling", keys / "db/typo")
+    refused("spelling", "--prefix", keys / "other/")
+    refused("--prefix purges", keys / "db/")
+    refused("overwrite or delete the key", keys / "db/k")
+    refused("overwrite or delete the key", "--prefix", keys / "db/")
+    keys.write("DELETE", "db/k")
+    keys.run(0, "", "versions", "purge", keys / "db/k")
+    refused("purged already", keys / "db/k")
+
+
+def undo_line(keys, key):
+    """Returns the command that `history` proposes, or None."""
+    shown = keys.run(0, "", "-o", "table", "history", "--", key).stderr.decode()
+    found = re.search("To undo the last change: (.*)\n", shown)
+    return found and found[1]
+
+
+def test_undo_line_runs_in_a_shell(keys):
+    names = [
+        b"a b",
+        b'it\'s "$HOME" `id` \\ !x 5%',
+        "gr\u00fc\u00df".encode(),
+        b"\x1b1\n'\\",
+        b"\xff7",
+    ]
+    keys.keep()
+    keys.run(0, "", "versions", "keep", "--count=5", "--", "-dash")
+    for key in [keys.prefix.encode() + name for name in names] + [b"-dash"]:
+        path = f"/v1/kv?key={quote(key, safe='')}"
+        for value in ("good", "bad"):
+            assert keys.node.request("PUT", path, value).status < 300
+        line = undo_line(keys, key)
+        assert line.isprintable()
+        variables = {"PATH": BUILD, "TRILITH_ENDPOINTS": keys.node.address}
+        subprocess.run(["/bin/bash", "-c", line], env=variables, check=True, timeout=60)
+        assert keys.node.request("GET", path).body == b"good"
+
+
+def test_undo_line_skips_repetitions_of_the_present_value(keys):
+    keys.keep()
+    keys.put("k", "yes")
+    good = keys.put("k", "yes")
+    assert undo_line(keys, keys / "k") is None
+    _, last = keys.put("k", "bad"), keys.put("k", "bad")
+    assert undo_line(keys, keys / "k").endswith(f"--revision {good} --if-match {last}")
+    keys.write("POST", "k", query="?op=touch&ttl=1000")
+    assert undo_line(keys, keys / "k").endswith(f"--revision {last} --if-match {last}")
+
+
 def test_revert_accepts_the_revision_of_the_newest_deletion(keys):
     keys.keep()
     revert = ("versions", "revert", keys / "k", f"--revision={keys.put('k', 'good')}")
@@ -276,6 +347,19 @@ def test_since_is_not_in_the_future(keys):
     assert keys.run(1, "2099-01-01T00:00:00.000Z", *words, "2099-01-01 UTC").stdout == b""
 
 
+def test_hints_name_the_next_step(keys):
+    keys.run(0, "no key begins with", "versions", "keep", keys / "a/", "--count=5")
+    keys.put("a/k", "v")
+    assert keys.run(0, "", "versions", "keep", keys / "a/", "--count=5").stderr == b""
+    assert keys.run(0, "", "versions", "changes", keys / "a/").stderr == b""
+    keys.run(0, "no single rule", "versions", "changes", keys.prefix)
+
+    hint = f"`trilith versions changes {keys / 'a/'}`"
+    keys.run(3, hint, "history", keys / "a/")
+    keys.run(3, hint, "history", "--prefix", keys / "a/")
+    keys.run(2, "unless --versions", "export", "--until=now", "--prefix", keys.prefix, "-")
+
+
 def test_history_marks_a_cut_value(keys):
     values = ["x" * 127, "x" * 128, "x" + "\u00e4" * 100, "a\nb"]
     keys.keep()
@@ -284,6 +368,21 @@ def test_history_marks_a_cut_value(keys):
     rows = keys.run(0, "", "history", keys / "k").stdout.decode().splitlines()[1:]
     shown = ["x" * 127, "x" * 124 + "...", "x" + "\u00e4" * 61 + "...", "a.b"]
     assert [row.split()[-1] for row in rows] == shown
+
+
+def test_manual_exports_and_imports_a_past_state(keys, tmp_path):
+    keys.run(0, "", "versions", "keep", "cfg/", "--count=20")
+    keys.node.put("cfg/password", "first")
+    keys.node.put("cfg/web.env", "WORKERS=8")
+    until = moment()
+    keys.node.put("cfg/web.env", "WORKERS=0")
+    page = Path(ROOT, "docs", "versions.md").read_text()
+    section = page.split("\n## A past state")[1].split("\n## ")[0]
+    setup = f"cd {tmp_path}; export PATH={BUILD}:$PATH TRILITH_ENDPOINTS={keys.node.address}"
+    for part in transcripts.parse(section.replace("yesterday 14:30", until)):
+        if not isinstance(part, str):
+            assert transcripts.run(f"{setup}; {part[0]}") == part[1]
+    assert keys.node.get("cfg/web.env").body == b"WORKERS=8"
 
 
 def test_changes_are_the_newest_of_all_pages(keys):
