@@ -179,6 +179,10 @@ class Setting:
         for key, value in zip(pairs[::2], pairs[1::2]):
             run("trilith", "put", key, value)
 
+    def rule(self, prefix):
+        """Keeps lasting versions of the keys with this prefix."""
+        run("trilith", "versions", "keep", prefix, "--count", "20")
+
     def saved(self, path):
         """Writes a backup of the main test cluster, which also flushes the tables of its first
         node."""
