@@ -4,6 +4,7 @@ get --revision and export --versions."""
 import base64
 import contextlib
 import json
+import os
 import re
 import subprocess
 import time
@@ -114,6 +115,7 @@ def test_first_section_of_the_manual_finds_and_undoes_a_change(new_cluster):
     token = ["--ca", cluster.keys.ca_file, "--token-file", f"{cluster.dir}/token"]
     expect(0, "POOL=4", [node], *token, "export", "--versions", "--until=now", "--prefix=cfg/", "-")
     expect(0, "ready", [node], *token, "versions", "list", "cfg/")
+    expect(1, "give a prefix", [node], *token, "versions", "list")
     for words in (["purge", "cfg/web.env"], ["keep", "cfg/", "--count=0"], ["changes", "other/"]):
         expect(1, "forbidden", [node], *token, "versions", *words, stdin=subprocess.DEVNULL)
 
@@ -163,7 +165,7 @@ def test_destroying_versions_asks_on_a_terminal(keys, words):
         assert terminal.wait() == code
     path = f"/v1/versions/{keys / 'k'}?revision={first}"
     wait_for(lambda: keys.node.request("GET", path).status == 410, 30, "the value to be deleted")
-    assert Terminal("", *words, "--yes").wait() == 0
+    assert Terminal("", *words, "--yes").wait() == (3 if "purge" in words else 0)
 
 
 def test_history_keeps_the_fields_of_the_short_history(keys):
@@ -256,6 +258,133 @@ def test_purged_value_is_not_shown_and_not_written(keys):
     assert keys.lines("versions", "purge", "--prefix", keys.prefix) == [{"purged": 1}]
 
 
+def test_purge_names_what_hides_the_short_history(keys):
+    keys.keep()
+    keys.put("k", "secret")
+    replaced = keys.put("k", "present")
+    get = ("get", keys / "k", "--at", keys.lines("history", keys / "k")[0]["position"])
+    note = keys.run(0, "indefinitely", "versions", "purge", keys / "k").stderr.decode()
+    assert "replace the secret" in note.splitlines()[0] and "etcdctl compaction" in note
+    assert ["position" in line for line in keys.lines("history", keys / "k")] == [False, True]
+    keys.run(0, "secret", *get)
+
+    response = keys.node.request("POST", "/v3/kv/compaction", json.dumps({"revision": replaced}))
+    assert (response.status == 200) != keys.is_sharded, response
+    keys.run(*((0, "secret") if keys.is_sharded else (1, "compacted")), *get)
+
+
+def test_purge_of_nothing_fails_and_says_why(keys):
+    def refused(text, *words):
+        assert keys.run(3, text, "versions", "purge", *words).stdout == b""
+
+    keys.keep()
+    keys.put("db/k", "secret")
+    refused("spelling", keys / "db/typo")
+    refused("spelling", "--prefix", keys / "other/")
+    refused("--prefix purges", keys / "db/")
+    refused("overwrite or delete the key", keys / "db/k")
+    refused("overwrite or delete the key", "--prefix", keys / "db/")
+    keys.write("DELETE", "db/k")
+    keys.run(0, "", "versions", "purge", keys / "db/k")
+    refused("purged already", keys / "db/k")
+
+
+def undo_line(keys, key):
+    """Returns the command that `history` proposes, or None."""
+    shown = keys.run(0, "", "-o", "table", "history", "--", key).stderr.decode()
+    found = re.search("To undo the last change: (.*)\n", shown)
+    return found and found[1]
+
+
+def test_undo_line_runs_in_a_shell(keys):
+    names = [
+        b"a b",
+        b'it\'s "$HOME" `id` \\ !x 5%',
+        "gr\u00fc\u00df".encode(),
+        b"\x1b1\n'\\",
+        b"\xff7",
+    ]
+    keys.keep()
+    keys.run(0, "", "versions", "keep", "--count=5", "--", "-dash")
+    for key in [keys.prefix.encode() + name for name in names] + [b"-dash"]:
+        path = f"/v1/kv?key={quote(key, safe='')}"
+        for value in ("good", "bad"):
+            assert keys.node.request("PUT", path, value).status < 300
+        line = undo_line(keys, key)
+        assert line.isprintable()
+        variables = {"PATH": BUILD, "TRILITH_ENDPOINTS": keys.node.address}
+        subprocess.run(["/bin/bash", "-c", line], env=variables, check=True, timeout=60)
+        assert keys.node.request("GET", path).body == b"good"
+
+
+def test_undo_line_skips_repetitions_of_the_present_value(keys):
+    keys.keep()
+    keys.put("k", "yes")
+    good = keys.put("k", "yes")
+    assert undo_line(keys, keys / "k") is None
+    _, last = keys.put("k", "bad"), keys.put("k", "bad")
+    assert undo_line(keys, keys / "k").endswith(f"--revision {good} --if-match {last}")
+    keys.write("POST", "k", query="?op=touch&ttl=1000")
+    assert undo_line(keys, keys / "k").endswith(f"--revision {last} --if-match {last}")
+
+
+def test_revert_accepts_the_revision_of_the_newest_deletion(keys):
+    keys.keep()
+    revert = ("versions", "revert", keys / "k", f"--revision={keys.put('k', 'good')}")
+    older = keys.write("DELETE", "k")
+    keys.put("k", "other")
+    newest = keys.write("DELETE", "k")
+    keys.run(4, "has changed", *revert, f"--if-match={older}")
+    keys.run(0, "", *revert, f"--if-match={newest}")
+    keys.run(4, "has changed", *revert, f"--if-match={newest}")
+    assert keys.node.get(keys / "k").body == b"good"
+
+
+def test_since_is_not_in_the_future(keys):
+    keys.keep()
+    keys.put("k", "v")
+    words = ("versions", "changes", keys.prefix, "--since")
+    assert keys.run(1, "2099-01-01T00:00:00.000Z", *words, "2099-01-01 UTC").stdout == b""
+
+
+def test_hints_name_the_next_step(keys):
+    keys.run(0, "no key begins with", "versions", "keep", keys / "a/", "--count=5")
+    keys.put("a/k", "v")
+    assert keys.run(0, "", "versions", "keep", keys / "a/", "--count=5").stderr == b""
+    assert keys.run(0, "", "versions", "changes", keys / "a/").stderr == b""
+    keys.run(0, "no single rule", "versions", "changes", keys.prefix)
+
+    hint = f"`trilith versions changes {keys / 'a/'}`"
+    keys.run(3, hint, "history", keys / "a/")
+    keys.run(3, hint, "history", "--prefix", keys / "a/")
+    keys.run(2, "unless --versions", "export", "--until=now", "--prefix", keys.prefix, "-")
+
+
+def test_history_marks_a_cut_value(keys):
+    values = ["x" * 127, "x" * 128, "x" + "\u00e4" * 100, "a\nb"]
+    keys.keep()
+    for value in values:
+        keys.put("k", value.encode())
+    rows = keys.run(0, "", "history", keys / "k").stdout.decode().splitlines()[1:]
+    shown = ["x" * 127, "x" * 124 + "...", "x" + "\u00e4" * 61 + "...", "a.b"]
+    assert [row.split()[-1] for row in rows] == shown
+
+
+def test_manual_exports_and_imports_a_past_state(keys, tmp_path):
+    keys.run(0, "", "versions", "keep", "cfg/", "--count=20")
+    keys.node.put("cfg/password", "first")
+    keys.node.put("cfg/web.env", "WORKERS=8")
+    until = moment()
+    keys.node.put("cfg/web.env", "WORKERS=0")
+    page = Path(ROOT, "docs", "versions.md").read_text()
+    section = page.split("\n## A past state")[1].split("\n## ")[0]
+    setup = f"cd {tmp_path}; export PATH={BUILD}:$PATH TRILITH_ENDPOINTS={keys.node.address}"
+    for part in transcripts.parse(section.replace("yesterday 14:30", until)):
+        if not isinstance(part, str):
+            assert transcripts.run(f"{setup}; {part[0]}") == part[1]
+    assert keys.node.get("cfg/web.env").body == b"WORKERS=8"
+
+
 def test_changes_are_the_newest_of_all_pages(keys):
     keys.keep()
     rows = [{"key": keys / f"{i:04}", "value": "v"} for i in range(1100)] + [{"keys": 1100}]
@@ -337,6 +466,7 @@ def test_export_refuses_a_state_that_is_not_known(keys, tmp_path):
     before = moment()
     keys.keep(2)
     refused("before the horizon", "--until", before)
+    refused("from a backup", "--until", before)
     refused("in the future", f"--until=@{time.time() + 3600:.0f}")
     refused("with shards" if keys.is_sharded else "in the future", "--until-revision=999999999")
     keys.run(1, "no single rule", "export", "--versions", "--until=now", "--prefix=test_", "-")
@@ -353,6 +483,23 @@ def test_export_refuses_a_state_that_is_not_known(keys, tmp_path):
     keys.put("a", "3")
     refused(f'displaced (compacted):\n  "{keys / "a"}"', "--until", until, "--skip-expiring")
     assert keys.state("--until", until, "--skip-expiring", "--start", keys / "b") == {}
+
+
+def test_export_leaves_out_lost_keys_on_request(keys):
+    keys.keep(2)
+    purged = [f"purged{i}" for i in range(11)]
+    for name in ("kept", "displaced", *purged):
+        keys.put(name, "1")
+    until = moment()
+    for name in ("displaced", "displaced", *purged):
+        keys.put(name, "2")
+    keys.run(0, "", "versions", "purge", "--prefix", keys / "purged")
+
+    words = keys.export_words("--until", until, "-")
+    keys.run(1, "--skip-lost", *words)
+    named = keys.run(0, "", *words, "--skip-lost").stderr.decode()
+    assert all(f'"{keys / name}"' in named for name in ("displaced", *purged))
+    assert keys.state("--until", until, "--skip-lost") == {"kept": "1"}
 
 
 def test_export_never_has_a_part_of_a_transaction(keys):
@@ -428,6 +575,23 @@ def test_export_names_a_time_before_a_separated_transaction():
             expect(code, text, [node], *EXPORT)
 
 
+def test_undated_key_is_lost():
+    with fake_node([index_of("p/a", (11, {"adopted": True}), (5, {}))]) as node:
+        expect(1, "--skip-lost", [node], *EXPORT)
+        expect(0, "unknown time", [node], *EXPORT, "--skip-lost")
+
+
+@pytest.mark.parametrize("day, days", [("today", 0), ("yesterday", 1)])
+def test_since_takes_a_day_from_its_beginning(day, days):
+    # In this zone it is about noon, so that the day cannot end during the test.
+    east = 12 - time.gmtime().tm_hour
+    midnight = ((int(time.time()) + 3600 * east) // 86400 - days) * 86400 - 3600 * east
+    with fake_node([index_of("p/a", (midnight, {}), (midnight - 1, {}))]) as node:
+        words = ("-o", "json", "versions", "changes", "p/", "--since", day)
+        done = expect(0, "", [node], *words, env={**os.environ, "TZ": f"ZONE{-east:+}"})
+        assert json.loads(done.stdout)["revision"] == midnight
+
+
 def test_value_that_vanishes_is_neither_written_nor_exported():
     gone = 410, {"error": {"code": "compacted", "message": "the version is gone"}}
     with fake_node([index_of("p/a", (6, {}), (5, {}))], value=gone) as node:
@@ -484,6 +648,8 @@ def test_author_stays_text():
         ("export --versions --until now --prefix p/ --archive -", "exclude each other"),
         ("export --versions --until now --prefix p/ monday.backup -", "no other source"),
         ("export --skip-expiring -", "needs --versions"),
+        ("export --skip-lost -", "needs --versions"),
+        ("versions changes p/ --until yesterday", "takes a time"),
     ],
 )
 def test_wrong_command_is_refused(line, text):
