@@ -27,6 +27,7 @@
 
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/wire/formats.h"
 
 #define CLEANUP_NS 1000000000ull /* the timeout of a command for which no client waits */
@@ -644,8 +645,7 @@ static void split(struct coordinator *coordinator, uint32_t tablets)
     for (uint32_t i = 0; i < txn->conditions_count; i++)
         condition_owners[i] = owner_of(tablets, txn->conditions[i].key);
 
-    uint8_t *owners = malloc(TL_MAX(txn->ops_count[TXN_THEN] + txn->ops_count[TXN_ELSE], 1u));
-    TL_ASSERT(owners != NULL);
+    uint8_t *owners = xmalloc(TL_MAX(txn->ops_count[TXN_THEN] + txn->ops_count[TXN_ELSE], 1u));
     coordinator->owners[TXN_THEN] = owners;
     coordinator->owners[TXN_ELSE] = owners + txn->ops_count[TXN_THEN];
 
