@@ -230,6 +230,7 @@ LONG = [
     large("backup", "-k shapes", rows=300_000),
     large("client_examples", "-k 'faults or increments'", rounds=3, increments=10_000),
     large("clocks", seeds=10),
+    large("compat_causal", "-k same_load", rounds=4),
     large("crash", rounds=50),
     large("disk_damage", "-k random_damage", rounds=30),
     large("failed_writes", "-k single_node", frames=20),
