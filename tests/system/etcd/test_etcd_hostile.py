@@ -95,7 +95,7 @@ def stop_when_idle(node):
 @pytest.fixture
 def node():
     """A node with little memory for clients. After the test, it must free that memory and stop."""
-    with single() as cluster:
+    with single("--allow-stepwise-deletes") as cluster:
         yield cluster.nodes[0]
         stop_when_idle(cluster.nodes[0])
 
@@ -616,7 +616,8 @@ def test_the_gets_of_a_transaction_do_not_see_later_transactions(cluster):
         stop_when_idle(node)
 
 
-def test_large_ranges_are_read_and_deleted(cluster):
+def test_large_ranges_are_read_and_deleted(new_cluster):
+    cluster = new_cluster(3, ["--allow-stepwise-deletes"])
     keys = [b"big/%05d" % i for i in range(3500)]
     with Grpc(cluster.followers()[0]) as client:
         put_all(client, keys, VALUE[:10000])
