@@ -119,6 +119,8 @@ static int read_recent(struct cli *cli, struct bytes key, struct versions *versi
     cli_table_begin(&table, heads, TL_COUNT_OF(heads));
     versions->reader = (struct history_reader){
         .cli = cli, .key = key, .on_events = on_key_events, .context = versions};
+    if (versions->lasting != NULL)
+        versions->reader.last_revision = versions->lasting->index->versions[0].revision;
     int code = history_reader_run(&versions->reader);
     return code == TRILITH_OK && versions->count == 0 ? list_unchanged(versions) : code;
 }

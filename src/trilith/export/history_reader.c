@@ -162,6 +162,10 @@ static int run_pass(struct history_reader *reader, uint32_t margin_percent, bool
     cli_survey_end(&survey);
     if (code != TRILITH_OK) return code;
 
+    /* Beyond a key's last event, only the next progress line would show that nothing follows. */
+    if (reader->last_revision != 0)
+        pass.present.revisions[0] = TL_MIN(pass.present.revisions[0], reader->last_revision);
+
     struct strbuf since = {.count = 0};
     code = watch(&pass, position_format(&reader->reached, &since), out_is_compacted);
     strbuf_clear(&since);
