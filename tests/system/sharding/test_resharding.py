@@ -213,12 +213,13 @@ def measure_change(cluster, rows):
 @pytest.mark.tier(3)
 def test_many_rows_are_copied_while_clients_write(new_cluster, settings):
     rows = settings.rows
-    cluster = new_cluster(6, ["--shards", "2"])
+    # With a short log, a new replica gets its rows in a snapshot, as those of large tables do.
+    cluster = new_cluster(6, ["--shards", "2", "--log-retain", "1MiB"])
     fill(cluster.nodes[0], rows, connections=512)
     copied, kept = map(
         statistics.median, zip(*[measure_change(cluster, rows) for _ in range(CHANGES)])
     )
     shards.wait_equal(cluster)
     print(f"resharding: medians of {CHANGES} changes: {copied:.0f} MB/s, {kept:.0f} %")
-    at_least(f"{rows} rows, 2 to 3 shards: copied", copied, 40, " MB/s")
+    at_least(f"{rows} rows, 2 to 3 shards: copied", copied, 25, " MB/s")
     at_least("writes/s while rows are copied, of those before", kept, 35, " %")
