@@ -25,7 +25,8 @@ const char *position_format(const struct position *position, struct strbuf *out_
 struct history_reader {
     struct cli *cli;
     struct bytes key; /* the key to read; its data is NULL for the range of the options */
-    uint64_t last_revision; /* the key's last change if it is known, where the reader ends; or 0 */
+    /* The key's last change, at which the reader ends, or 0 if that is not known. */
+    uint64_t last_revision;
     /* The callback for the events of one revision, which have their previous values. */
     void (*on_events)(void *context, uint32_t part, const struct json_t *events);
     void *context;
