@@ -17,6 +17,7 @@ import pytest
 
 from lib.cluster import Cluster, program
 from lib.limits import at_most, quantile, turns
+from lib.memory import touch_free_memory
 
 MB = 1000 * 1000
 # The CPU time limit per event loop iteration, which must be a bucket boundary of the node's
@@ -167,8 +168,10 @@ def terms(cluster):
 
 
 @pytest.mark.parametrize("load", [txn, put, get, mixed])
-def test_turns_stay_short_under_load(cluster, settings, load):
+def test_turns_stay_short_under_load(cluster, settings, load, pytestconfig):
     name, leader = load.__name__, cluster.leader()
+    if pytestconfig.getoption("measure"):
+        touch_free_memory()
     before, terms_before = [turns(node) for node in cluster.nodes], terms(cluster)
     statuses = load(cluster, settings)
     after = [turns(node) for node in cluster.nodes]

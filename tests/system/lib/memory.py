@@ -2,6 +2,7 @@
 
 import contextlib
 import glob
+import mmap
 import os
 import re
 import signal
@@ -11,6 +12,17 @@ from lib.cluster import Cluster, wait_for
 # The options with which a node's heap does not depend on the machine. Memtables grow only up to a
 # share of the free space in the table's map.
 FIXED_HEAP = ["--history", "64MiB", "--map-size", "1GiB"]
+
+
+def touch_free_memory():
+    """Writes to up to 2 GiB of free memory, and frees it again for the processes of a measurement.
+
+    A virtual machine may return its free pages to the host. The next write to such a page waits for
+    the host, which counts as CPU time, and makes a copy of 1 MiB about ten times as costly."""
+    free_bytes = os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGESIZE")
+    with mmap.mmap(-1, min(2 << 30, free_bytes // 2), flags=mmap.MAP_PRIVATE) as memory:
+        for offset in range(0, len(memory), mmap.PAGESIZE):
+            memory[offset] = 1
 
 
 class Cgroup:
