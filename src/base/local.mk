@@ -10,6 +10,7 @@ libbase_a_SOURCES = src/base/address.c src/base/assert.c src/base/buf.c src/base
     src/base/duration.c include/trilith/base/duration.h \
     src/base/config_file.c include/trilith/base/config_file.h \
     src/base/directory.c include/trilith/base/directory.h include/trilith/base/decimal.h \
+    src/base/file.c include/trilith/base/file.h \
     src/base/size.c include/trilith/base/size.h \
     src/base/base64.c include/trilith/base/base64.h \
     include/trilith/base/address.h include/trilith/base/alloc.h \

@@ -21,6 +21,8 @@
 #include <search.h>
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
+
 /* ---- the index in memory ---- */
 
 static int compare_attempts(const void *a, const void *b)
@@ -52,8 +54,7 @@ TL_LIST_DEFINE(kv_attempts, kv_attempt);
 
 static void index_item(struct kv_attempts *attempts, const struct attempt_item *item)
 {
-    struct kv_attempt *attempt = malloc(sizeof *attempt);
-    TL_ASSERT(attempt != NULL);
+    struct kv_attempt *attempt = xmalloc(sizeof *attempt);
     *attempt = (struct kv_attempt){.item = *item};
     attempt->item.author = attempt->item.part = bytes_make(NULL, 0);
     kv_attempts_push(attempts, attempt);

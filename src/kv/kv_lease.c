@@ -15,6 +15,8 @@
 
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
+
 /* The maximum number of deleted items that a tick skips in its search for the next deadline. */
 #define SKIPPED_MAX 1024u
 
@@ -380,8 +382,7 @@ static enum tl_err expire_due(struct kv_apply *apply, struct tick *tick,
 
 enum tl_err kv_lease_tick(struct kv_apply *apply, struct kv_result *result)
 {
-    struct tick *tick = calloc(1, sizeof *tick);
-    TL_ASSERT(tick != NULL);
+    struct tick *tick = xcalloc(1, sizeof *tick);
     struct kv_deletion *deletion = kv_deletion_create();
     enum tl_err err = find_due(apply, tick);
     if (err == TL_OK) err = expire_due(apply, tick, deletion);

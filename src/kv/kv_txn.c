@@ -15,6 +15,8 @@
 
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
+
 _Static_assert(TXN_COMPOUND_LIST_MAX *(EVENT_HEAD_BYTES + SHORT_KEY_BYTES_MAX + ROW_HEADER_BYTES +
                                        CONTENT_TYPE_BYTES_MAX) <=
                    EVENT_REVISION_BYTES_MAX - TXN_EFFECT_BYTES_MAX - EVENT_PREVIOUS_BYTES_MAX,
@@ -258,8 +260,7 @@ static enum tl_err plan_delete_range(struct plan *plan, struct step *step)
 {
     if (plan->deletion == NULL) {
         plan->deletion = kv_deletion_create();
-        plan->deleted = malloc(plan->steps_count * sizeof plan->deleted[0]);
-        TL_ASSERT(plan->deleted != NULL);
+        plan->deleted = xmalloc(plan->steps_count * sizeof plan->deleted[0]);
     }
 
     const struct kv_deletion *deletion = plan->deletion;
@@ -440,8 +441,7 @@ static enum tl_err execute(struct plan *plan, struct kv_result *result)
 
 static enum tl_err run(struct plan *plan, const struct txn *txn, struct kv_result *result)
 {
-    plan->steps = malloc(TL_MAX(txn_traits(txn).steps_max, 1u) * sizeof plan->steps[0]);
-    TL_ASSERT(plan->steps != NULL);
+    plan->steps = xmalloc(TL_MAX(txn_traits(txn).steps_max, 1u) * sizeof plan->steps[0]);
     enum tl_err err = choose_steps(plan, txn, &plan->branch);
     if (err == TL_OK) err = execute(plan, result);
     free(plan->deleted);

@@ -5,6 +5,7 @@
 #include <search.h>
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/wire/attempt.h"
 
 struct lock {
@@ -156,8 +157,7 @@ static void add_use(void *context, const struct use *use)
     if (use->is_range) return;
     struct lock *lock = find_lock(change->set, use->is_exclusive, use->key);
     if (lock == NULL) {
-        lock = calloc(1, sizeof *lock + use->key.count);
-        TL_ASSERT(lock != NULL);
+        lock = xcalloc(1, sizeof *lock + use->key.count);
         lock->key = bytes_make(memcpy(lock->data, use->key.data, use->key.count), use->key.count);
         void *inserted = tsearch(lock, &change->set->trees[use->is_exclusive], compare_keys);
         TL_ASSERT(inserted != NULL);
@@ -173,8 +173,7 @@ void lock_set_add(struct lock_set *set, const struct command *command, raft_inde
 
 void lock_set_add_range(struct lock_set *set, struct bytes start, struct bytes end)
 {
-    struct range_lock *range = malloc(sizeof *range);
-    TL_ASSERT(range != NULL);
+    struct range_lock *range = xmalloc(sizeof *range);
     *range = (struct range_lock){buf_copy(start), buf_copy(end), set->ranges};
     set->ranges = range;
 }

@@ -8,7 +8,6 @@
 #include "net_internal.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/resource.h>
@@ -16,6 +15,7 @@
 #include <unistd.h>
 
 #include "trilith/base/error.h"
+#include "trilith/base/file.h"
 
 void job_list_push(struct job_list *list, struct job *job)
 {
@@ -206,16 +206,11 @@ void worker_join(struct worker *worker)
 bool worker_get_cpu_times(const struct worker *worker, int64_t *out_running_ns,
                           int64_t *out_queued_ns)
 {
-    char text[80];
-    (void)snprintf(text, sizeof text, "/proc/self/task/%d/schedstat",
+    char path[80], text[80];
+    (void)snprintf(path, sizeof path, "/proc/self/task/%d/schedstat",
                    atomic_load(&worker->thread_id));
-    int fd = open(text, O_RDONLY | O_CLOEXEC);
-    if (fd < 0) return false;
-    ssize_t count = read(fd, text, sizeof text - 1);
-    (void)close(fd);
-    if (count <= 0) return false;
+    if (!file_read_text(path, text, sizeof text)) return false;
 
-    text[count] = '\0';
     char *rest;
     *out_running_ns = strtoll(text, &rest, 10);
     *out_queued_ns = strtoll(rest, NULL, 10);

@@ -282,23 +282,14 @@ enum placement_verdict placement_settle(struct placement *placement, raft_id id)
 
 /* ---- configurations derived from the placement ---- */
 
-static bool contains(const raft_id *ids, uint32_t ids_count, raft_id id)
-{
-    TL_ASSERT(ids_count <= CLUSTER_MEMBERS_MAX);
-    for (uint32_t i = 0; i < ids_count; i++) {
-        if (ids[i] == id) return true;
-    }
-    return false;
-}
-
 static bool is_voter(const struct raft_conf *conf, raft_id id)
 {
-    return contains(conf->voters, conf->voters_count, id);
+    return raft_ids_contain(conf->voters, conf->voters_count, id);
 }
 
 static bool is_learner(const struct raft_conf *conf, raft_id id)
 {
-    return contains(conf->learners, conf->learners_count, id);
+    return raft_ids_contain(conf->learners, conf->learners_count, id);
 }
 
 /* Returns true if `id` is a voter of every data group, and no group's Raft configuration is joint
@@ -462,7 +453,7 @@ static bool has_same_ids(const raft_id *a, uint32_t a_count, const raft_id *b, u
 {
     if (a_count != b_count) return false;
     for (uint32_t i = 0; i < a_count; i++) {
-        if (!contains(b, b_count, a[i])) return false;
+        if (!raft_ids_contain(b, b_count, a[i])) return false;
     }
     return true;
 }

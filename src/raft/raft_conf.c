@@ -2,7 +2,7 @@
 
 #include "raft_internal.h"
 
-static bool contains(const raft_id *ids, uint32_t ids_count, raft_id id)
+bool raft_ids_contain(const raft_id *ids, uint32_t ids_count, raft_id id)
 {
     TL_ASSERT(ids_count <= CLUSTER_MEMBERS_MAX);
     for (uint32_t i = 0; i < ids_count; i++) {
@@ -15,18 +15,19 @@ static bool contains(const raft_id *ids, uint32_t ids_count, raft_id id)
 
 bool raft_conf_is_incoming(const struct raft_conf *conf, raft_id id)
 {
-    return contains(conf->voters, conf->voters_count, id);
+    return raft_ids_contain(conf->voters, conf->voters_count, id);
 }
 
 bool raft_conf_is_voter(const struct raft_conf *conf, raft_id id)
 {
-    return contains(conf->voters, conf->voters_count, id) ||
-           contains(conf->outgoing, conf->outgoing_count, id);
+    return raft_ids_contain(conf->voters, conf->voters_count, id) ||
+           raft_ids_contain(conf->outgoing, conf->outgoing_count, id);
 }
 
 bool raft_conf_is_member(const struct raft_conf *conf, raft_id id)
 {
-    return raft_conf_is_voter(conf, id) || contains(conf->learners, conf->learners_count, id);
+    return raft_conf_is_voter(conf, id) ||
+           raft_ids_contain(conf->learners, conf->learners_count, id);
 }
 
 static bool half_has_majority(const raft_id *ids, uint32_t ids_count,

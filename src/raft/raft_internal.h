@@ -419,10 +419,6 @@ enum tl_err raft_may_propose(const struct raft *raft, uint32_t bytes);
 void raft_update_evictable(struct raft *raft);
 void raft_truncate(struct raft *raft, raft_index from);
 
-/* raft_conf.c */
-/* Returns whether `id` is a voter, not counting the old half of a joint configuration. */
-bool raft_conf_is_incoming(const struct raft_conf *conf, raft_id id);
-
 /* raft_membership.c */
 void raft_membership_init(struct raft *raft, const struct raft_conf *conf);
 /* Returns whether the members for which holds() is true are a quorum of the active

@@ -31,6 +31,7 @@
 #include "env/lmdb_library.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/directory.h"
+#include "trilith/base/file.h"
 #include "trilith/base/hash.h"
 #include "trilith/base/log.h"
 #include "trilith/store/table.h"
@@ -79,19 +80,6 @@ static enum tl_err fail_path(const char *path, const char *call, int error, stru
     return error == ENOENT || error == EROFS ? TL_ERR_DENIED : err;
 }
 
-/* Writes "base/name" to out_path. Returns TL_ERR_DENIED if the result does not fit. */
-static enum tl_err join(const char *base, const char *name, char *out_path, size_t path_bytes,
-                        struct tl_fault *fault)
-{
-    TL_ASSERT(name[0] != '\0');
-    int count = snprintf(out_path, path_bytes, "%s/%s", base, name);
-    if (count < 0 || (size_t)count >= path_bytes) {
-        tl_fault_set(fault, base, UINT32_MAX, 0, "the path is too long");
-        return TL_ERR_DENIED;
-    }
-    return TL_OK;
-}
-
 /* Makes the names in a directory durable. */
 static enum tl_err flush_directory(const char *path, struct tl_fault *fault)
 {
@@ -104,7 +92,7 @@ static enum tl_err flush_directory(const char *path, struct tl_fault *fault)
 static enum tl_err flush_parent(const char *path, struct tl_fault *fault)
 {
     char parent[PATH_MAX];
-    enum tl_err err = join(path, "..", parent, sizeof parent, fault);
+    enum tl_err err = lmdb_env_path(path, "..", parent, sizeof parent, fault);
     return err == TL_OK ? flush_directory(parent, fault) : err;
 }
 
@@ -124,7 +112,7 @@ static enum tl_err make_directory(const char *path, struct tl_fault *fault)
 static enum tl_err flush_name(const char *part, struct tl_fault *fault)
 {
     char parent[PATH_MAX];
-    enum tl_err err = join(part, "..", parent, sizeof parent, fault);
+    enum tl_err err = lmdb_env_path(part, "..", parent, sizeof parent, fault);
     if (err != TL_OK) {
         return err;
     }
@@ -360,17 +348,6 @@ static enum tl_err check_ours(const char *path, struct tl_fault *fault)
     return TL_OK;
 }
 
-/* Writes a short text at the start of a file. Returns 0 or an errno. */
-static int write_text(int fd, const char *text, size_t text_bytes)
-{
-    TL_ASSERT(text_bytes > 0);
-    ssize_t count = pwrite(fd, text, text_bytes, 0);
-    if (count < 0) {
-        return errno;
-    }
-    return (size_t)count == text_bytes ? 0 : ENOSPC; /* a short write means a full file system */
-}
-
 /* ---- lock ---- */
 
 /* Reports that the directory is locked. The process id in the lock file is used only for this
@@ -399,7 +376,7 @@ static enum tl_err lock(struct data_dir *dir, struct tl_fault *fault)
 {
     TL_ASSERT(dir->lock_fd < 0);
     char path[PATH_MAX];
-    enum tl_err err = join(dir->path, NAME_LOCK, path, sizeof path, fault);
+    enum tl_err err = lmdb_env_path(dir->path, NAME_LOCK, path, sizeof path, fault);
     if (err != TL_OK) {
         return err;
     }
@@ -419,7 +396,8 @@ static enum tl_err lock(struct data_dir *dir, struct tl_fault *fault)
 
     char pid[16];
     int count = snprintf(pid, sizeof pid, "%ld\n", (long)getpid());
-    error = ftruncate(fd, 0) == 0 ? write_text(fd, pid, (size_t)count) : errno;
+    error =
+        ftruncate(fd, 0) == 0 ? lmdb_env_write_at(fd, bytes_make(pid, (size_t)count), 0) : errno;
     return error == 0 ? TL_OK : fail(path, "writing the process id", error, fault);
 }
 
@@ -534,7 +512,7 @@ static enum tl_err check_formats(const char *dir_path, struct tl_fault *fault)
     char path[PATH_MAX];
     struct data_dir unlocked = {.lock_fd = -1};
     struct tl_fault found;
-    enum tl_err err = join(dir_path, NAME_IDENTITY, path, sizeof path, &found);
+    enum tl_err err = lmdb_env_path(dir_path, NAME_IDENTITY, path, sizeof path, &found);
     if (err == TL_OK) err = identity_load(&unlocked, path, &found);
     if (err != TL_ERR_OLDER_FORMAT && err != TL_ERR_IO)
         return lmdb_library_check_files(dir_path, fault);
@@ -550,9 +528,7 @@ static enum tl_err write_file(const char *path, const char *text, size_t text_by
     if (fd < 0) {
         return fail(path, "open", errno, fault);
     }
-    int error = write_text(fd, text, text_bytes);
-    if (error == 0 && fsync(fd) != 0) error = errno;
-    if (close(fd) != 0 && error == 0) error = errno;
+    int error = file_write_and_close(fd, bytes_make(text, text_bytes));
     return error == 0 ? TL_OK : fail(path, "writing the identity", error, fault);
 }
 
@@ -580,7 +556,7 @@ static enum tl_err remove_markers(const struct data_dir *dir, struct tl_fault *f
     enum tl_err err = TL_OK;
     for (size_t i = 0; i < TL_COUNT_OF(names) && err == TL_OK; i++) {
         char path[PATH_MAX];
-        err = join(dir->path, names[i], path, sizeof path, fault);
+        err = lmdb_env_path(dir->path, names[i], path, sizeof path, fault);
         if (err == TL_OK && unlink(path) != 0 && errno != ENOENT) {
             err = fail(path, "unlink", errno, fault);
         }
@@ -595,8 +571,9 @@ static enum tl_err identity_write(const struct data_dir *dir, const char *text, 
     TL_ASSERT(dir->lock_fd >= 0); /* invariant 1 */
     char path[PATH_MAX];
     char tmp_path[PATH_MAX];
-    enum tl_err err = join(dir->path, NAME_IDENTITY, path, sizeof path, fault);
-    if (err == TL_OK) err = join(dir->path, NAME_IDENTITY_TMP, tmp_path, sizeof tmp_path, fault);
+    enum tl_err err = lmdb_env_path(dir->path, NAME_IDENTITY, path, sizeof path, fault);
+    if (err == TL_OK)
+        err = lmdb_env_path(dir->path, NAME_IDENTITY_TMP, tmp_path, sizeof tmp_path, fault);
     if (err == TL_OK) err = write_file(tmp_path, text, text_bytes, fault);
     if (err != TL_OK) {
         return err;
@@ -637,7 +614,7 @@ static enum tl_err identity_create(struct data_dir *dir, const char *address,
 static enum tl_err log_exists(const struct data_dir *dir, bool *out_exists, struct tl_fault *fault)
 {
     char path[PATH_MAX];
-    enum tl_err err = join(dir->path, NAME_LOG_DATA, path, sizeof path, fault);
+    enum tl_err err = lmdb_env_path(dir->path, NAME_LOG_DATA, path, sizeof path, fault);
     if (err != TL_OK) {
         return err;
     }
@@ -653,7 +630,7 @@ static enum tl_err identity_open(struct data_dir *dir, const char *address, stru
     char path[PATH_MAX];
     struct contents contents = {.has_identity = false};
     bool has_log = false;
-    enum tl_err err = join(dir->path, NAME_IDENTITY, path, sizeof path, fault);
+    enum tl_err err = lmdb_env_path(dir->path, NAME_IDENTITY, path, sizeof path, fault);
     if (err == TL_OK) err = read_contents(dir->path, &contents, fault);
     if (err != TL_OK) {
         return err;
@@ -697,7 +674,7 @@ static enum tl_err identity_open(struct data_dir *dir, const char *address, stru
 static enum tl_err find_identity(const char *path, bool *out_exists, struct tl_fault *fault)
 {
     char identity[PATH_MAX];
-    enum tl_err err = join(path, NAME_IDENTITY, identity, sizeof identity, fault);
+    enum tl_err err = lmdb_env_path(path, NAME_IDENTITY, identity, sizeof identity, fault);
     if (err != TL_OK) {
         return err;
     }
@@ -775,7 +752,7 @@ enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_
 static enum tl_err lock_to_read(struct data_dir *dir, struct tl_fault *fault)
 {
     char path[PATH_MAX];
-    enum tl_err err = join(dir->path, NAME_LOCK, path, sizeof path, fault);
+    enum tl_err err = lmdb_env_path(dir->path, NAME_LOCK, path, sizeof path, fault);
     if (err != TL_OK) return err;
     dir->lock_fd = open(path, O_RDONLY | O_CLOEXEC);
     if (dir->lock_fd < 0 && errno == ENOENT) dir->lock_fd = open(dir->path, O_RDONLY | O_CLOEXEC);
@@ -803,7 +780,7 @@ static enum tl_err inspect_locked(struct data_dir *dir, bool is_read_only,
     if (err == TL_OK) err = is_read_only ? lock_to_read(dir, fault) : lock(dir, fault);
     /* The lock's previous holder may have begun an exchange. */
     if (err == TL_OK) err = read_contents(dir->path, &contents, fault);
-    if (err == TL_OK) err = join(dir->path, NAME_IDENTITY, path, sizeof path, fault);
+    if (err == TL_OK) err = lmdb_env_path(dir->path, NAME_IDENTITY, path, sizeof path, fault);
     if (err != TL_OK) return err;
     err = identity_load(dir, path, needs_identity ? fault : identity_fault);
     return needs_identity ? err : TL_OK;
@@ -881,12 +858,13 @@ void data_dir_discard(struct data_dir *dir)
     if (!dir->is_new) return;
     static const char *const names[] = {NAME_IDENTITY, NAME_LOCK};
     char path[PATH_MAX];
-    bool is_gone = join(dir->path, "log", path, sizeof path, NULL) == TL_OK &&
+    bool is_gone = lmdb_env_path(dir->path, "log", path, sizeof path, NULL) == TL_OK &&
                    table_delete(path, NULL) == TL_OK;
     /* Delete the identity after the log, and the lock last, so that a node can start from whatever
      * an interruption leaves. */
     for (size_t i = 0; is_gone && i < TL_COUNT_OF(names); i++) {
-        is_gone = join(dir->path, names[i], path, sizeof path, NULL) == TL_OK && unlink(path) == 0;
+        is_gone = lmdb_env_path(dir->path, names[i], path, sizeof path, NULL) == TL_OK &&
+                  unlink(path) == 0;
     }
 }
 
@@ -934,9 +912,9 @@ enum tl_err data_dir_sub(const struct data_dir *dir, const char *name, char *out
     data_dir_check(dir);
     TL_ASSERT(strchr(name, '/') == NULL); /* a direct subdirectory */
     char path[PATH_MAX];
-    enum tl_err err = join(dir->path, name, path, sizeof path, out_fault);
+    enum tl_err err = lmdb_env_path(dir->path, name, path, sizeof path, out_fault);
     if (err == TL_OK) err = make_directory(path, out_fault);
-    if (err == TL_OK) err = join(dir->path, name, out_path, path_bytes, out_fault);
+    if (err == TL_OK) err = lmdb_env_path(dir->path, name, out_path, path_bytes, out_fault);
     return err;
 }
 

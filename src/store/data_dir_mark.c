@@ -16,6 +16,7 @@
 #include "env/lmdb_env.h"
 #include "trilith/base/address.h"
 #include "trilith/base/directory.h"
+#include "trilith/base/file.h"
 #include "trilith/store/data_dir.h"
 
 #define NAME_DIVERGED "diverged"
@@ -27,43 +28,19 @@
 #define MEMBER_LINE_BYTES_MAX (2u * ADDRESS_BYTES_MAX + 1u)
 #define FILE_MODE 0600
 
-static enum tl_err marker_path(const struct data_dir *dir, const char *name,
-                               char out_path[PATH_MAX])
-{
-    int count = snprintf(out_path, PATH_MAX, "%s/%s", data_dir_path(dir), name);
-    return count > 0 && count < PATH_MAX ? TL_OK : TL_ERR_IO;
-}
-
-/* Flushes and closes the descriptor. Returns 0 or an errno. */
-static int flush_and_close(int fd)
-{
-    TL_ASSERT(fd >= 0);
-    int error = fsync(fd) == 0 ? 0 : errno;
-    if (close(fd) != 0 && error == 0) error = errno;
-    return error;
-}
-
 /* Writes and flushes a marker file. Returns 0 or an errno. An incomplete file after a crash is a
  * valid marker too, so no rename is needed. */
 static int write_file(const char *path, const char *text)
 {
-    size_t count = strlen(text);
     int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, FILE_MODE);
-    if (fd < 0) {
-        return errno;
-    }
-    int error = 0;
-    ssize_t written = write(fd, text, count);
-    if (written != (ssize_t)count) error = written < 0 ? errno : ENOSPC;
-    int flush_error = flush_and_close(fd);
-    return error != 0 ? error : flush_error;
+    return fd < 0 ? errno : file_write_and_close(fd, bytes_of(text));
 }
 
 /* Creates a marker file durably. Returns 0 or an errno. */
 static int add_marker(const struct data_dir *dir, const char *name, const char *text)
 {
     char path[PATH_MAX];
-    if (marker_path(dir, name, path) != TL_OK) {
+    if (!path_join(path, data_dir_path(dir), name)) {
         return ENAMETOOLONG;
     }
     int error = write_file(path, text);
@@ -89,7 +66,7 @@ enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group,
 void data_dir_unmark_diverged(const struct data_dir *dir)
 {
     char path[PATH_MAX];
-    if (marker_path(dir, NAME_DIVERGED, path) == TL_OK && unlink(path) == 0)
+    if (path_join(path, data_dir_path(dir), NAME_DIVERGED) && unlink(path) == 0)
         (void)directory_flush(data_dir_path(dir), NULL);
 }
 
@@ -110,7 +87,8 @@ static enum tl_err find_marker(const struct data_dir *dir, const char *name,
                                char out_path[PATH_MAX], struct tl_fault *out_fault)
 {
     int error = ENAMETOOLONG;
-    if (marker_path(dir, name, out_path) == TL_OK) error = access(out_path, F_OK) == 0 ? 0 : errno;
+    if (path_join(out_path, data_dir_path(dir), name))
+        error = access(out_path, F_OK) == 0 ? 0 : errno;
     if (error == 0 || error == ENOENT) {
         return error == 0 ? TL_OK : TL_ERR_NOT_FOUND;
     }
@@ -135,7 +113,7 @@ enum tl_err data_dir_mark_recovering(const struct data_dir *dir, struct tl_fault
 void data_dir_unmark_recovering(const struct data_dir *dir)
 {
     char path[PATH_MAX];
-    if (marker_path(dir, NAME_RECOVERING, path) == TL_OK && unlink(path) == 0)
+    if (path_join(path, data_dir_path(dir), NAME_RECOVERING) && unlink(path) == 0)
         (void)directory_flush(data_dir_path(dir), NULL);
 }
 
@@ -206,7 +184,7 @@ static bool read_members(const struct data_dir *dir, const char *name,
 {
     out_members->count = 0;
     char path[PATH_MAX];
-    FILE *file = marker_path(dir, name, path) == TL_OK ? fopen(path, "re") : NULL;
+    FILE *file = path_join(path, data_dir_path(dir), name) ? fopen(path, "re") : NULL;
     if (file == NULL) return false;
     char line[MEMBER_LINE_BYTES_MAX];
     for (uint32_t i = 0; i < CLUSTER_MEMBERS_MAX && fgets(line, sizeof line, file) != NULL; i++) {
@@ -245,7 +223,7 @@ bool data_dir_has_set_aside(const struct data_dir *dir)
 void data_dir_set_stopped(const struct data_dir *dir, const raft_index *indexes, uint32_t count)
 {
     char path[PATH_MAX];
-    if (marker_path(dir, NAME_STOPPED, path) != TL_OK) return;
+    if (!path_join(path, data_dir_path(dir), NAME_STOPPED)) return;
     int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, FILE_MODE);
     if (fd < 0) return;
     for (uint32_t i = 0; i < count; i++) {
@@ -260,7 +238,7 @@ void data_dir_take_stopped(const struct data_dir *dir, raft_index *out_indexes, 
 {
     char path[PATH_MAX];
     memset(out_indexes, 0, count * sizeof *out_indexes);
-    if (marker_path(dir, NAME_STOPPED, path) != TL_OK) return;
+    if (!path_join(path, data_dir_path(dir), NAME_STOPPED)) return;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     bool is_deleted = unlink(path) == 0;
     if (fd < 0) return;
@@ -280,7 +258,7 @@ uint64_t data_dir_scrubbed_us(const struct data_dir *dir)
 {
     char path[PATH_MAX];
     struct stat status;
-    bool is_known = marker_path(dir, NAME_SCRUBBED, path) == TL_OK && stat(path, &status) == 0;
+    bool is_known = path_join(path, data_dir_path(dir), NAME_SCRUBBED) && stat(path, &status) == 0;
     if (!is_known || status.st_mtim.tv_sec < 0) return 0;
     return (uint64_t)status.st_mtim.tv_sec * 1000000 + (uint64_t)status.st_mtim.tv_nsec / 1000;
 }
@@ -288,7 +266,7 @@ uint64_t data_dir_scrubbed_us(const struct data_dir *dir)
 void data_dir_set_scrubbed(const struct data_dir *dir, uint64_t time_us)
 {
     char path[PATH_MAX];
-    if (marker_path(dir, NAME_SCRUBBED, path) != TL_OK) return;
+    if (!path_join(path, data_dir_path(dir), NAME_SCRUBBED)) return;
     int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, FILE_MODE);
     if (fd < 0) return;
     const struct timespec time = {.tv_sec = (time_t)(time_us / 1000000),

@@ -8,7 +8,6 @@
 
 #include "heap.h"
 
-#include <fcntl.h>
 #include <inttypes.h>
 #include <malloc.h>
 #include <stdio.h>
@@ -17,6 +16,7 @@
 #include <unistd.h>
 
 #include "trilith/base/assert.h"
+#include "trilith/base/file.h"
 #include "trilith/store/arena_spares.h"
 
 #define MMAP_THRESHOLD_OPENING (128 * 1024)
@@ -58,14 +58,10 @@ void heap_tune_for_serving(uint32_t memory_divisor)
  * cannot be read, for example for lack of descriptors. */
 static bool measure(int64_t *out_surplus_bytes, size_t *out_free_bytes)
 {
-    char line[160] = "";
-    int fd = open("/proc/self/statm", O_RDONLY | O_CLOEXEC);
-    if (fd < 0) return false;
-    ssize_t count = read(fd, line, sizeof line - 1);
-    (void)close(fd);
+    char line[160];
+    if (!file_read_text("/proc/self/statm", line, sizeof line)) return false;
     int64_t resident_count, shared_count;
-    if (count <= 0 || sscanf(line, "%*s %" SCNd64 " %" SCNd64, &resident_count, &shared_count) != 2)
-        return false;
+    if (sscanf(line, "%*s %" SCNd64 " %" SCNd64, &resident_count, &shared_count) != 2) return false;
 
     struct mallinfo2 info = mallinfo2();
     size_t allocated_bytes = info.uordblks + info.hblkhd + arena_mapped_bytes();

@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/wire/attempt.h"
 
 #define HEAD_BYTES 8u
@@ -19,9 +20,8 @@
 
 struct txn *txn_create(size_t conditions_max, size_t then_max, size_t else_max)
 {
-    struct txn *txn = malloc(sizeof *txn + conditions_max * sizeof txn->conditions[0] +
-                             (then_max + else_max) * sizeof txn->ops[0][0]);
-    TL_ASSERT(txn != NULL);
+    struct txn *txn = xmalloc(sizeof *txn + conditions_max * sizeof txn->conditions[0] +
+                              (then_max + else_max) * sizeof txn->ops[0][0]);
     *txn = (struct txn){.conditions = (struct txn_condition *)(txn + 1)};
     txn->ops[TXN_THEN] = (struct txn_op *)(txn->conditions + conditions_max);
     txn->ops[TXN_ELSE] = txn->ops[TXN_THEN] + then_max;
@@ -179,8 +179,7 @@ uint32_t txn_find_second_write(const struct txn_op *ops, uint32_t ops_count)
     for (uint32_t i = 0; i < ops_count; i++) count = add_writes(&ops[i], i, NULL, count);
     if (ops_count < 2 || count < 2) return ops_count;
 
-    struct write *writes = malloc(count * sizeof *writes);
-    TL_ASSERT(writes != NULL);
+    struct write *writes = xmalloc(count * sizeof *writes);
     count = 0;
     for (uint32_t i = 0; i < ops_count; i++) count = add_writes(&ops[i], i, writes, count);
     qsort(writes, count, sizeof *writes, compare_writes);

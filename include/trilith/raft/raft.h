@@ -57,6 +57,9 @@ enum raft_role {
     RAFT_LEADER = 3,
 };
 
+bool raft_ids_contain(const raft_id *ids, uint32_t ids_count, raft_id id);
+/* Returns whether `id` is a voter, not counting the old half of a joint configuration. */
+bool raft_conf_is_incoming(const struct raft_conf *conf, raft_id id);
 /* Returns whether `id` is a voter, in either half if the configuration (conf_entry.h) is joint. */
 bool raft_conf_is_voter(const struct raft_conf *conf, raft_id id);
 bool raft_conf_is_member(const struct raft_conf *conf, raft_id id); /* voter or learner */

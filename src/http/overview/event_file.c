@@ -16,6 +16,7 @@
 #include <unistd.h>
 
 #include "trilith/base/alloc.h"
+#include "trilith/base/file.h"
 #include "trilith/base/log.h"
 
 #define NAME "events"
@@ -77,22 +78,14 @@ struct buf *event_file_read(const struct event_file *file)
     return events;
 }
 
-/* Writes all bytes. Returns 0 or an errno. */
-static int write_all(int fd, struct bytes bytes)
-{
-    ssize_t count = write(fd, bytes.data, bytes.count);
-    if (count < 0) return errno;
-    return (size_t)count == bytes.count ? 0 : ENOSPC; /* a short write means a full disk */
-}
-
 static void *write_events(void *context)
 {
     struct event_file *file = context;
     uint8_t checksum[CHECKSUM_BYTES];
     put_u64(checksum, hash_checksum(buf_bytes(file->events)));
     int fd = open(file->tmp_path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    int error = fd < 0 ? errno : write_all(fd, bytes_make(checksum, sizeof checksum));
-    if (error == 0) error = write_all(fd, buf_bytes(file->events));
+    int error = fd < 0 ? errno : file_write(fd, bytes_make(checksum, sizeof checksum));
+    if (error == 0) error = file_write(fd, buf_bytes(file->events));
     if (fd >= 0 && close(fd) != 0 && error == 0) error = errno;
     if (error == 0 && rename(file->tmp_path, file->path) != 0) error = errno;
     if (error != 0) (void)unlink(file->tmp_path);

@@ -8,12 +8,13 @@
 #include "metrics.h"
 
 #include <dirent.h>
-#include <fcntl.h>
 #include <stdlib.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
+
+#include "trilith/base/file.h"
 
 #define FDS_PATH "/proc/self/fd"
 #define STAT_BYTES 1024u
@@ -27,14 +28,11 @@ struct process_stat {
 
 static bool process_read_stat(struct process_stat *out_stat)
 {
-    char line[STAT_BYTES] = "";
-    int fd = open("/proc/self/stat", O_RDONLY | O_CLOEXEC);
-    if (fd < 0) return false;
-    ssize_t count = read(fd, line, sizeof line - 1);
-    (void)close(fd);
+    char line[STAT_BYTES];
+    if (!file_read_text("/proc/self/stat", line, sizeof line)) return false;
 
     /* Field 2 is the program's name in parentheses, which may contain spaces. */
-    char *at = count > 0 ? strrchr(line, ')') : NULL;
+    char *at = strrchr(line, ')');
     for (uint32_t field = 2; field < STAT_START_FIELD && at != NULL; field++)
         at = strchr(at + 1, ' ');
     if (at == NULL) return false;

@@ -59,19 +59,11 @@
 
 /* ---- the next leader ---- */
 
-static bool is_incoming(const struct raft_conf *conf, raft_id id)
-{
-    for (uint32_t i = 0; i < conf->voters_count; i++) {
-        if (conf->voters[i] == id) return true;
-    }
-    return false;
-}
-
 enum transfer_verdict node_check_successor(const struct raft_status *status, raft_id target)
 {
     TL_ASSERT(target != RAFT_ID_NONE);
     TL_ASSERT(status->role == RAFT_LEADER); /* only a leader tracks the progress of its peers */
-    if (!is_incoming(&status->conf, target)) return TRANSFER_NOT_VOTER;
+    if (!raft_conf_is_incoming(&status->conf, target)) return TRANSFER_NOT_VOTER;
     for (uint32_t i = 0; i < status->peers_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
         if (peer->id != target) continue;
@@ -198,7 +190,8 @@ static bool has_other_voter(const struct node_group *group, const struct raft_st
     TL_ASSERT(status->role == RAFT_LEADER);
     for (uint32_t i = 0; i < status->peers_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
-        bool may_lead = peer->id != group->replica.id && is_incoming(&status->conf, peer->id);
+        bool may_lead =
+            peer->id != group->replica.id && raft_conf_is_incoming(&status->conf, peer->id);
         if (may_lead && peer->is_recently_active) return true;
     }
     return false;

@@ -254,15 +254,6 @@ static uint64_t find_reached(const struct node *node)
 
 /* ---- configurations ---- */
 
-static bool lists(const struct report_group *report, uint32_t first, uint32_t count, raft_id id)
-{
-    TL_ASSERT(first + count <= TL_COUNT_OF(report->replicas));
-    for (uint32_t i = first; i < first + count; i++) {
-        if (report->replicas[i] == id) return true;
-    }
-    return false;
-}
-
 static bool is_store_up(const struct node *node, raft_id store)
 {
     const struct node_peer *peer = node_find_peer((struct node *)node, store);
@@ -280,7 +271,7 @@ bool node_tablet_is_settled(const struct node *node, raft_group tablet)
     for (uint32_t i = 0; i < wanted->replicas_count; i++) {
         const struct tablet_replica *replica = &wanted->replicas[i];
         raft_id id = raft_id_of_replica(replica->store, replica->joined);
-        bool votes = lists(&report, 0, report.voters_count, id);
+        bool votes = raft_ids_contain(report.replicas, report.voters_count, id);
         if (replica->left != 0 && votes) return false;
         if (replica->left == 0 && !votes && is_store_up(node, replica->store)) return false;
         voters_count += votes;
@@ -296,12 +287,12 @@ bool node_tablet_is_filled(const struct node *node, raft_group tablet,
     /* The result is ignored, because an outdated list of voters is good enough. */
     (void)node_tablet_report(node, tablet, &report);
     raft_id id = raft_id_of_replica(replica->store, replica->joined);
-    return report.voters_count == 0 || lists(&report, 0, report.voters_count, id);
+    return report.voters_count == 0 || raft_ids_contain(report.replicas, report.voters_count, id);
 }
 
 static bool names(const struct report_group *report, raft_id id)
 {
-    return lists(report, 0, report->voters_count + report->learners_count, id);
+    return raft_ids_contain(report->replicas, report->voters_count + report->learners_count, id);
 }
 
 static void keep_if_final(struct report_group *final, const struct report_group *report)

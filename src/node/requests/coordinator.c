@@ -91,8 +91,7 @@ static struct part *home_of(struct coordinator *coordinator)
 static struct coordinator *create(struct node *node, uint32_t tablets)
 {
     uint32_t count = (uint32_t)__builtin_popcount(tablets);
-    struct coordinator *coordinator = calloc(1, sizeof *coordinator + count * sizeof(struct part));
-    TL_ASSERT(coordinator != NULL);
+    struct coordinator *coordinator = xcalloc(1, sizeof *coordinator + count * sizeof(struct part));
     coordinator->node = node;
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
         if ((tablets >> tablet & 1) == 0) continue;

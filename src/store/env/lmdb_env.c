@@ -98,6 +98,18 @@ size_t lmdb_env_map_bytes(const char *dir, size_t map_bytes, size_t headroom_byt
 static const char other_version[] = "a meta page has another version of LMDB";
 static const size_t tree_offsets[] = {META_FREE_AT, META_MAIN_AT};
 
+enum tl_err lmdb_env_path(const char *dir, const char *name, char *out_path, size_t path_bytes,
+                          struct tl_fault *fault)
+{
+    TL_ASSERT(name[0] != '\0');
+    int count = snprintf(out_path, path_bytes, "%s/%s", dir, name);
+    if (count < 0 || (size_t)count >= path_bytes) {
+        tl_fault_set(fault, dir, UINT32_MAX, 0, "the path is too long");
+        return TL_ERR_DENIED;
+    }
+    return TL_OK;
+}
+
 int lmdb_env_write_at(int fd, struct bytes bytes, size_t offset)
 {
     for (size_t at = 0; at < bytes.count;) {

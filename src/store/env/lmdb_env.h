@@ -42,6 +42,10 @@ size_t lmdb_env_map_bytes(const char *dir, size_t map_bytes, size_t headroom_byt
  * an error may leave an incomplete file. */
 TL_MUST_CHECK int lmdb_env_create_file(const char *path, mode_t mode);
 
+/* Writes "dir/name" to out_path. Returns TL_ERR_DENIED if the result does not fit. */
+TL_MUST_CHECK enum tl_err lmdb_env_path(const char *dir, const char *name, char *out_path,
+                                        size_t path_bytes, struct tl_fault *fault);
+
 /* Writes all bytes at `offset`, also after a short write. Returns 0 or an errno. */
 TL_MUST_CHECK int lmdb_env_write_at(int fd, struct bytes bytes, size_t offset);
 

@@ -669,7 +669,7 @@ enum tl_err log_store_open(const struct log_store_options *options, struct log_s
     log_tail_draw_limit(&store->tail);
     store->is_read_only = options->is_read_only;
     store->is_salvaging = options->is_salvaging;
-    enum tl_err err = log_store_file_path(options->dir, "data.mdb", store->path, out_fault);
+    enum tl_err err = lmdb_env_path(options->dir, "data.mdb", store->path, PATH_MAX, out_fault);
     if (err == TL_OK) err = open_env(store, options, out_fault);
     if (err == TL_OK) err = log_redo_recover(store, out_fault);
     if (err != TL_OK) {

@@ -34,18 +34,6 @@ struct creation {
     char new_lock_path[PATH_MAX];
 };
 
-enum tl_err log_store_file_path(const char *dir, const char *name, char out_path[PATH_MAX],
-                                struct tl_fault *fault)
-{
-    TL_ASSERT(strchr(name, '/') == NULL);
-    int count = snprintf(out_path, PATH_MAX, "%s/%s", dir, name);
-    if (count < 0 || count >= PATH_MAX) {
-        tl_fault_set(fault, dir, UINT32_MAX, 0, "the path is too long");
-        return TL_ERR_DENIED;
-    }
-    return TL_OK;
-}
-
 static enum tl_err fail(const char *path, const char *call, int rc, struct tl_fault *fault)
 {
     TL_ASSERT(rc != 0);
@@ -186,9 +174,9 @@ enum tl_err log_store_file_create(const struct log_store_options *options, const
     TL_ASSERT(!options->is_read_only);
     TL_ASSERT(options->prefill_bytes <= options->map_bytes);
     struct creation creation = {.options = options};
-    enum tl_err err = log_store_file_path(options->dir, NEW_NAME, creation.new_path, fault);
+    enum tl_err err = lmdb_env_path(options->dir, NEW_NAME, creation.new_path, PATH_MAX, fault);
     if (err == TL_OK) {
-        err = log_store_file_path(options->dir, NEW_LOCK_NAME, creation.new_lock_path, fault);
+        err = lmdb_env_path(options->dir, NEW_LOCK_NAME, creation.new_lock_path, PATH_MAX, fault);
     }
     if (err == TL_OK) err = build(&creation, fault);
     if (err != TL_OK) {

@@ -212,10 +212,6 @@ enum tl_err log_store_publish(struct log_store *store, struct tl_fault *fault);
 TL_MUST_CHECK enum tl_err log_store_file_create(const struct log_store_options *options,
                                                 const char *data_path, struct tl_fault *fault);
 
-/* Writes "dir/name" to out_path. Returns TL_ERR_DENIED if the result is too long. */
-TL_MUST_CHECK enum tl_err log_store_file_path(const char *dir, const char *name,
-                                              char out_path[PATH_MAX], struct tl_fault *fault);
-
 /* Opens an LMDB environment at `path` with the limits of the log store. Returns LMDB's code. */
 TL_MUST_CHECK int log_store_env_open(const char *path, unsigned flags, size_t map_bytes,
                                      MDB_env **out_env);

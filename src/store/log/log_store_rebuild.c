@@ -346,7 +346,7 @@ static void remove_dir(const char *dir)
     static const char *const names[] = {"data.mdb", "lock.mdb", "new.mdb", "new.mdb-lock"};
     char path[PATH_MAX];
     for (size_t i = 0; i < TL_COUNT_OF(names); i++) {
-        if (log_store_file_path(dir, names[i], path, NULL) == TL_OK) (void)unlink(path);
+        if (lmdb_env_path(dir, names[i], path, PATH_MAX, NULL) == TL_OK) (void)unlink(path);
     }
     (void)rmdir(dir);
 }
@@ -357,8 +357,8 @@ static enum tl_err replace(struct plan *plan, const char *path, struct tl_fault 
     const char *dir = options.dir;
     char new_dir[PATH_MAX];
     char new_path[PATH_MAX];
-    enum tl_err err = log_store_file_path(dir, NEW_DIR_NAME, new_dir, fault);
-    if (err == TL_OK) err = log_store_file_path(new_dir, "data.mdb", new_path, fault);
+    enum tl_err err = lmdb_env_path(dir, NEW_DIR_NAME, new_dir, PATH_MAX, fault);
+    if (err == TL_OK) err = lmdb_env_path(new_dir, "data.mdb", new_path, PATH_MAX, fault);
     if (err != TL_OK) return err;
 
     /* An interrupted rebuild may have left the directory. */
@@ -398,7 +398,7 @@ enum tl_err log_rebuild_run(struct log_rebuild *rebuild, struct tl_fault *out_fa
     struct plan plan = {.rebuild = rebuild};
     char path[PATH_MAX];
     bool exists;
-    enum tl_err err = log_store_file_path(dir, "data.mdb", path, out_fault);
+    enum tl_err err = lmdb_env_path(dir, "data.mdb", path, PATH_MAX, out_fault);
     if (err == TL_OK) err = check_readable(path, out_fault);
     if (err == TL_OK) err = lmdb_env_check_file(dir, UINT32_MAX, &exists, out_fault);
     if (err == TL_OK) err = lmdb_file_open(dir, UINT32_MAX, &plan.file, out_fault);

@@ -36,7 +36,6 @@ struct snapshot {
     struct spool *spool;
     struct cut *cut;        /* the cut in progress, or NULL */
     struct extent *extents; /* chunks_count - 1 elements; extents[i] describes chunk i + 1 */
-    uint32_t extents_capacity;
 };
 
 static void snapshot_check(const struct snapshot *snapshot)
@@ -44,7 +43,6 @@ static void snapshot_check(const struct snapshot *snapshot)
     const struct snapshot_info *info = &snapshot->info;
     TL_ASSERT(info->chunks_count >= 1);
     uint32_t count = info->chunks_count - 1; /* without chunk 0 */
-    TL_ASSERT(count <= snapshot->extents_capacity);
     const struct extent *last = count == 0 ? NULL : &snapshot->extents[count - 1];
     TL_ASSERT(info->bytes == (last == NULL ? 0 : last->offset + last->bytes)); /* invariant 1 */
     TL_ASSERT(info->items_count >= count);                                     /* invariant 2 */
@@ -101,11 +99,7 @@ static void add_extent(struct snapshot *snapshot, const struct extent *extent)
 {
     uint32_t count = snapshot->info.chunks_count - 1;
     TL_ASSERT(extent->offset == snapshot->info.bytes); /* invariant 1 */
-    if (count == snapshot->extents_capacity) {
-        snapshot->extents_capacity = count == 0 ? 256 : 2 * count;
-        snapshot->extents =
-            xrealloc(snapshot->extents, snapshot->extents_capacity * sizeof *extent);
-    }
+    snapshot->extents = array_grow(snapshot->extents, count, sizeof *extent);
     snapshot->extents[count] = *extent;
     snapshot->info.chunks_count++;
     snapshot->info.items_count += extent->items_count;

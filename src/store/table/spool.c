@@ -17,6 +17,7 @@
 
 #include "../env/lmdb_env.h"
 #include "trilith/base/alloc.h"
+#include "trilith/base/file.h"
 #include "trilith/store/writeout.h"
 
 #define SPOOL_NAME "spool.tmp" /* unlinked right after open; a crash may leave it empty */
@@ -40,8 +41,7 @@ static enum tl_err fail(const struct spool *spool, const char *call, int error,
 static enum tl_err open_unlinked(struct spool *spool, const char *dir, struct tl_fault *fault)
 {
     TL_ASSERT(spool->fd < 0);
-    int count = snprintf(spool->path, sizeof spool->path, "%s/%s", dir, SPOOL_NAME);
-    if (count < 0 || (size_t)count >= sizeof spool->path) {
+    if (!path_join(spool->path, dir, SPOOL_NAME)) {
         tl_fault_set(fault, dir, UINT32_MAX, 0, "the path is too long");
         return TL_ERR_IO;
     }

@@ -32,6 +32,7 @@
 #include "../env/lmdb_env.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/clock.h"
+#include "trilith/base/file.h"
 #include "trilith/store/read_depth.h"
 #include "trilith/store/table_sums.h"
 #include "trilith/store/writeout.h"
@@ -242,13 +243,6 @@ static int env_init(MDB_env *env)
         return rc;
     }
     return mdb_txn_commit(txn);
-}
-
-static bool path_join(char path[PATH_MAX], const char *dir, const char *name)
-{
-    TL_ASSERT(strchr(name, '/') == NULL);
-    int length = snprintf(path, PATH_MAX, "%s/%s", dir, name);
-    return length > 0 && length < PATH_MAX;
 }
 
 /* Builds the file under another name and renames it. Otherwise a power cut during creation could

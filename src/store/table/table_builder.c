@@ -29,6 +29,7 @@
 #include "table_lmdb.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/crash_point.h"
+#include "trilith/base/file.h"
 #include "trilith/store/writeout.h"
 
 #define FILE_MODE 0600
@@ -69,8 +70,7 @@ static enum tl_err result_of(const struct table_builder *builder, int rc, const 
 /* Writes the path of a file in the table's directory. Returns 0 or an errno. */
 static int file_path(const struct table_builder *builder, const char *name, char path[PATH_MAX])
 {
-    int count = snprintf(path, PATH_MAX, "%s/%s", builder->dir, name);
-    return count > 0 && count < PATH_MAX ? 0 : ENAMETOOLONG;
+    return path_join(path, builder->dir, name) ? 0 : ENAMETOOLONG;
 }
 
 static int file_remove(const struct table_builder *builder, const char *name)

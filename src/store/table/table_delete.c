@@ -12,6 +12,7 @@
 
 #include "../env/lmdb_env.h"
 #include "trilith/base/crash_point.h"
+#include "trilith/base/file.h"
 #include "trilith/store/writeout.h"
 
 /* Deletes one file of a table's directory. Returns 0 or an errno. A subdirectory cannot belong to
@@ -20,10 +21,7 @@ static int unlink_file(const char *dir, const char *name)
 {
     TL_ASSERT(strchr(name, '/') == NULL); /* the path stays inside `dir` */
     char path[PATH_MAX];
-    int count = snprintf(path, sizeof path, "%s/%s", dir, name);
-    if (count < 0 || (size_t)count >= sizeof path) {
-        return ENAMETOOLONG;
-    }
+    if (!path_join(path, dir, name)) return ENAMETOOLONG;
 
     int fd = open(path, O_WRONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
     int error = unlink(path) == 0 || errno == ENOENT ? 0 : errno;

@@ -57,8 +57,7 @@ struct copy {
     bool is_disordered;        /* true if intact keys were out of order */
     /* The stubs below the top level that have not been compared with the lost segments yet. */
     struct bytes *stubs; /* owned; the keys are in the map */
-    size_t stubs_count;
-    size_t stubs_capacity;
+    uint32_t stubs_count;
 };
 
 /* Returns false if the copy has the key already. */
@@ -167,8 +166,8 @@ static bool may_lack_children(const struct copy *copy, struct bytes stub)
 static void raise_segment_losses(struct copy *copy)
 {
     for (uint32_t pass = 0; pass < SEGMENTS_MAX; pass++) {
-        size_t kept_count = 0;
-        for (size_t i = 0; i < copy->stubs_count; i++) {
+        uint32_t kept_count = 0;
+        for (uint32_t i = 0; i < copy->stubs_count; i++) {
             if (may_lack_children(copy, copy->stubs[i])) {
                 key_ranges_add_key(&copy->damages[SEGMENTS].ranges, copy->stubs[i]);
             } else {
@@ -183,10 +182,7 @@ static void raise_segment_losses(struct copy *copy)
 
 static void keep_inner_stub(struct copy *copy, struct bytes stub)
 {
-    if (copy->stubs_count == copy->stubs_capacity) {
-        copy->stubs_capacity = 2 * copy->stubs_capacity + 1;
-        copy->stubs = xreallocarray(copy->stubs, copy->stubs_capacity, sizeof stub);
-    }
+    copy->stubs = array_grow(copy->stubs, copy->stubs_count, sizeof stub);
     copy->stubs[copy->stubs_count++] = stub;
 }
 

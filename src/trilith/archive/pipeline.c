@@ -16,6 +16,7 @@
 #include "../common/cli.h"
 #include "../common/report.h"
 #include "trilith/base/clock.h"
+#include "trilith/base/file.h"
 
 #define TICK_MS 100u
 #define STOP_MS 3000u /* the time for a stage to release its snapshots, or to abort its upload */
@@ -118,16 +119,6 @@ void stage_report_progress(void)
     if (own_progress != NULL) atomic_fetch_add(own_progress, 1);
 }
 
-static bool write_all(int output, struct bytes rest)
-{
-    while (rest.count > 0) {
-        ssize_t count = write(output, rest.data, rest.count);
-        if (count < 0) return false;
-        rest = bytes_skip(rest, (size_t)count);
-    }
-    return true;
-}
-
 bool stage_copy(int input, int output, void (*on_block)(void *context, struct bytes block),
                 void *context)
 {
@@ -136,7 +127,7 @@ bool stage_copy(int input, int output, void (*on_block)(void *context, struct by
     while ((count = read(input, buffer, sizeof buffer)) > 0) {
         struct bytes block = bytes_make(buffer, (size_t)count);
         if (on_block != NULL) on_block(context, block);
-        if (output >= 0 && !write_all(output, block)) return false;
+        if (output >= 0 && file_write(output, block) != 0) return false;
         stage_report_progress();
     }
     return count == 0;
@@ -144,7 +135,8 @@ bool stage_copy(int input, int output, void (*on_block)(void *context, struct by
 
 static int write_given_bytes(void *context)
 {
-    return write_all(STDOUT_FILENO, *(const struct bytes *)context) ? TRILITH_OK : TRILITH_ERROR;
+    int error = file_write(STDOUT_FILENO, *(const struct bytes *)context);
+    return error == 0 ? TRILITH_OK : TRILITH_ERROR;
 }
 
 struct stage stage_of_bytes(struct bytes *bytes)

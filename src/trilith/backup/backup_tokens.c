@@ -43,13 +43,11 @@ bool backup_tokens_collect(struct backup_tokens *tokens, const struct backup_inp
 
     bool is_decoded = true;
     if (kind == ACCESS_ROLE) {
-        row->role = malloc(sizeof *row->role);
-        is_decoded =
-            row->role != NULL && role_decode(strbuf_bytes(&row->value), row->role) == TL_OK;
+        row->role = xmalloc(sizeof *row->role);
+        is_decoded = role_decode(strbuf_bytes(&row->value), row->role) == TL_OK;
     } else if (kind == ACCESS_TOKEN) {
-        row->token = malloc(sizeof *row->token);
-        is_decoded =
-            row->token != NULL && token_decode(strbuf_bytes(&row->value), row->token) == TL_OK;
+        row->token = xmalloc(sizeof *row->token);
+        is_decoded = token_decode(strbuf_bytes(&row->value), row->token) == TL_OK;
     }
     TL_ASSERT(is_decoded);
     return true;

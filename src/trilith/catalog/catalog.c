@@ -16,10 +16,7 @@
 
 void catalog_files_add(struct catalog_files *files, struct catalog_file *file)
 {
-    if (files->count == files->capacity) {
-        files->capacity = 2 * files->capacity + 16;
-        files->all = xreallocarray(files->all, files->capacity, sizeof(struct catalog_file *));
-    }
+    files->all = array_grow(files->all, (uint32_t)files->count, sizeof(struct catalog_file *));
     files->all[files->count++] = file;
 }
 

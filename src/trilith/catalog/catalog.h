@@ -50,7 +50,6 @@ struct catalog_file {
 struct catalog_files {
     struct catalog_file **all;
     size_t count;
-    size_t capacity;
 };
 
 /* All zeros is a closed catalog. */

@@ -9,6 +9,7 @@
 
 #include "cli.h"
 
+#include "trilith/base/alloc.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/utf8.h"
 #include "trilith/wire/row.h"
@@ -272,11 +273,7 @@ int cli_flush(int code)
 
 static bool read_file(FILE *file, const char *name, uint8_t **out_data, size_t *out_bytes)
 {
-    uint8_t *data = malloc(INPUT_BYTES_MAX + 1);
-    if (data == NULL) {
-        (void)fprintf(stderr, "trilith: out of memory\n");
-        return false;
-    }
+    uint8_t *data = xmalloc(INPUT_BYTES_MAX + 1);
     size_t count = fread(data, 1, INPUT_BYTES_MAX + 1, file);
     if (ferror(file) != 0 || count > INPUT_BYTES_MAX) {
         (void)fprintf(stderr, "trilith: %s: %s\n", name,

@@ -8,7 +8,9 @@
 
 #include "../common/cli.h"
 #include "revision.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/base64.h"
+#include "trilith/base/utf8.h"
 
 static void print_raw(const void *data, size_t bytes)
 {
@@ -27,21 +29,13 @@ static void print_plain(const uint8_t *data, size_t bytes)
 
 static bool is_text(const uint8_t *data, size_t bytes)
 {
-    for (size_t i = 0; i < bytes; i++) {
-        if (data[i] == 0) {
-            return false;
-        }
-    }
-    json_t *text = json_stringn((const char *)data, bytes); /* NULL unless valid UTF-8 */
-    json_decref(text);
-    return text != NULL;
+    return memchr(data, '\0', bytes) == NULL && utf8_is_valid(bytes_make(data, bytes));
 }
 
 static json_t *base64_string(const uint8_t *data, size_t bytes)
 {
     size_t count = base64_encoded_bytes(bytes);
-    char *text = malloc(count + 1);
-    if (text == NULL) return NULL;
+    char *text = xmalloc(count + 1);
     base64_encode(bytes_make(data, bytes), text);
     json_t *string = json_stringn(text, count);
     free(text);

@@ -93,11 +93,8 @@ static bool read_name(struct literal_reader *reader)
 
 static struct literal_element *add_element(struct literal_reader *reader)
 {
-    if (reader->elements_count == reader->elements_capacity) {
-        size_t capacity = TL_MAX(reader->elements_capacity * 2, (size_t)16);
-        reader->elements = xrealloc(reader->elements, capacity * sizeof reader->elements[0]);
-        reader->elements_capacity = capacity;
-    }
+    reader->elements =
+        array_grow(reader->elements, (uint32_t)reader->elements_count, sizeof *reader->elements);
     return &reader->elements[reader->elements_count++];
 }
 

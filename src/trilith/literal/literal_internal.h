@@ -26,7 +26,6 @@ struct literal_reader {
     /* The elements of all open dictionaries and sets, innermost last. */
     struct literal_element *elements;
     size_t elements_count;
-    size_t elements_capacity;
     struct literal_error *error;
 };
 

@@ -32,6 +32,7 @@
 
 #include "leaders.h"
 #include "protocol.h"
+#include "trilith/base/alloc.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/clock.h"
 #include "trilith/base/prng.h"
@@ -833,8 +834,8 @@ static void begin_connections(void)
     bench.connections_count = bench.settings->connections_count;
     for (uint32_t i = 0; i < bench.settings->connections_count; i++) {
         struct connection *c = &bench.connections[i];
-        char *request = malloc(keys_count * (bench.settings->value_bytes + REQUEST_HEAD_BYTES_MAX));
-        if (request == NULL) err(1, "malloc");
+        char *request =
+            xmalloc(keys_count * (bench.settings->value_bytes + REQUEST_HEAD_BYTES_MAX));
         *c = (struct connection){.fd = -1,
                                  .request = request,
                                  .target = &bench.targets[i % bench.targets_count],
@@ -939,10 +940,7 @@ static void make_body(void)
     size_t end_bytes = strlen(family->value_end);
     size_t value_bytes = bench.settings->value_bytes;
     bench.body_bytes = begin_bytes + value_bytes + end_bytes;
-    bench.body = malloc(bench.body_bytes);
-    if (bench.body == NULL) {
-        err(1, "malloc");
-    }
+    bench.body = xmalloc(bench.body_bytes);
     memcpy(bench.body, family->value_begin, begin_bytes);
     for (size_t i = 0; i < value_bytes; i++) {
         bench.body[begin_bytes + i] = (char)('a' + prng_below(&bench.prng, 26));
@@ -986,11 +984,8 @@ bool load_run(const struct load_settings *settings, struct load_result *out_resu
 
     make_body();
     /* Pages of these large arrays use no memory until they are touched. */
-    bench.connections = malloc(CONNECTIONS_MAX * sizeof *bench.connections);
-    bench.latencies_us = malloc(SAMPLES_MAX * sizeof *bench.latencies_us);
-    if (bench.connections == NULL || bench.latencies_us == NULL) {
-        err(1, "malloc");
-    }
+    bench.connections = xmalloc(CONNECTIONS_MAX * sizeof *bench.connections);
+    bench.latencies_us = xmalloc(SAMPLES_MAX * sizeof *bench.latencies_us);
     resolve_targets();
     begin_credentials();
     begin_routing();

@@ -18,6 +18,7 @@
 #include "../admin/init.h"
 #include "../common/output_file.h"
 #include "trilith/base/assert.h"
+#include "trilith/base/file.h"
 #include "trilith/base/variables.h"
 
 #define PORT_FIRST 8081u
@@ -147,10 +148,7 @@ static void read_log(struct keeper *keeper, uint32_t i)
 {
     char name[32];
     (void)snprintf(name, sizeof name, "%u.log", keeper->cluster.port + i);
-    int fd = open(name, O_RDONLY | O_CLOEXEC);
-    ssize_t count = fd >= 0 ? read(fd, keeper->log, LOG_BYTES_MAX) : 0;
-    if (fd >= 0) (void)close(fd);
-    keeper->log[TL_MAX(count, 0)] = '\0';
+    (void)file_read_text(name, keeper->log, LOG_BYTES_MAX + 1);
 }
 
 /* Returns whether the node has logged that it is ready. Probing its port would not do, because
