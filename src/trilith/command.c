@@ -25,6 +25,13 @@
 #define BENCH_KEYS_MAX 1000000          /* bench writes and deletes every key once */
 #define PAUSE_S_MAX (30u * 24u * 3600u) /* the longest pause that a node accepts */
 
+/* Only --count has an optional value; see command_takes_value(). */
+#define ROW(id, name, argument, help) \
+    {name, OPTION_##id, argument, OPTION_##id == OPTION_COUNT ? OPTION_ARG_OPTIONAL : 0, help, 0},
+#define FLAG_ROW(id, name, field, help) ROW(id, name, NULL, help)
+#define KEY_ROW(id, name, argument, field, help) ROW(id, name, argument, help)
+#define VALUE_ROW(id, name, argument, field, expression, help) ROW(id, name, argument, help)
+
 const struct argp_option command_options[] = {
     {"endpoints", OPTION_ENDPOINTS, "LIST", 0,
      "the nodes to ask, separated by commas, each as HOST:PORT or as a URL with http:// or "
@@ -49,133 +56,10 @@ const struct argp_option command_options[] = {
     {"help", OPTION_HELP, NULL, 0, "print the help of the program, or of the verb", 0},
     {"usage", OPTION_USAGE, NULL, 0, "list the options of all verbs", 0},
     {"version", OPTION_VERSION, NULL, 0, "print the version", 0},
-
-    {"consistency", OPTION_CONSISTENCY, "LEVEL", 0, "linearizable (the default), causal or local",
-     0},
-    {"at", OPTION_AT, "POSITION", 0,
-     "read an earlier state, at a position that checkpoint, history or watch has printed", 0},
-    {"revision", OPTION_REVISION, "N", 0,
-     "the version with this revision, which history has printed", 0},
-    {"type", OPTION_TYPE, "MEDIA-TYPE", 0, "the content type of the value", 0},
-    {"by", OPTION_BY, "N", 0, "the amount to add (1)", 0},
-    {"if-match", OPTION_IF_MATCH, "REVISION", 0,
-     "only if the key has this revision; with 0, only if the key is absent", 0},
-    {"if-absent", OPTION_IF_ABSENT, NULL, 0, "only if the key is absent", 0},
-    {"if-exists", OPTION_IF_EXISTS, NULL, 0, "only if the key exists", 0},
-    {"ttl", OPTION_TTL, "TIME", 0, "the time to live, such as 30s, 5m or 7d", 0},
-    {"lease", OPTION_LEASE, "ID", 0, "delete the key when this lease ends", 0},
-    {"keep-expiry", OPTION_KEEP_EXPIRY, NULL, 0,
-     "keep the key's deadline or lease; exits with 3 if the key is absent", 0},
-    {"tag", OPTION_TAG, "TAG", 0,
-     "create the lease for keys that contain {TAG}; required in a cluster with shards", 0},
-    {"prefix", OPTION_PREFIX, "PREFIX", 0, "the keys that begin with PREFIX", 0},
-    {"start", OPTION_START, "KEY", 0, "the first key of the range", 0},
-    {"end", OPTION_END, "KEY", 0, "the end of the range, exclusive", 0},
-    {"all", OPTION_ALL, NULL, 0, "show a row for each node, also in a large cluster", 0},
-    {"yes", OPTION_YES, NULL, 0, "with --all: do not ask for confirmation on a terminal", 0},
-    {"since", OPTION_SINCE, "POSITION", 0,
-     "resume after this position, taken from an earlier line or from checkpoint", 0},
-    {"previous", OPTION_PREVIOUS, NULL, 0, "include the previous values", 0},
-    {"dry-run", OPTION_DRY_RUN, NULL, 0,
-     "say what would happen; exits with 1 if it would be refused", 0},
-    {"no-wait", OPTION_NO_WAIT, NULL, 0,
-     "exit as soon as the change has begun, instead of waiting for it to finish", 0},
-    {"idempotency-key", OPTION_IDEMPOTENCY_KEY, "KEY", 0,
-     "send this Idempotency-Key instead of a random one", 0},
-    {"group", OPTION_GROUP, "N", 0, "only this Raft group (default: all)", 0},
-    {"from", OPTION_FROM, "INDEX", 0, "the index of the first entry to show", 0},
-    {"limit", OPTION_LIMIT, "N", 0, "list at most N keys (default: all)", 0},
-    {"delimiter", OPTION_DELIMITER, "TEXT", 0,
-     "list one level, like a directory; TEXT separates the levels of a key", 0},
-    {"reverse", OPTION_REVERSE, NULL, 0, "list keys in descending order", 0},
-    {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "omit the values", 0},
-    {"independent-pages", OPTION_INDEPENDENT_PAGES, NULL, 0,
-     "read each page of keys at its own moment, instead of one state", 0},
-    {"leased", OPTION_LEASED, "skip|keep", 0,
-     "leave out the keys that have a lease in etcd, or import them as permanent keys", 0},
-    {"count", OPTION_COUNT, "N", OPTION_ARG_OPTIONAL, "print only the number of keys", 0},
-    {"deleted-for", OPTION_DELETED_FOR, "TIME", 0,
-     "how long a deleted key keeps its versions (30d, or as the rule says so far)", 0},
-    {"versions", OPTION_VERSIONS, NULL, 0,
-     "read a past state of --prefix from the lasting versions, instead of the archive", 0},
-    {"skip-expiring", OPTION_SKIP_EXPIRING, NULL, 0,
-     "with --versions, leave out the keys that had a TTL or a lease, such as locks", 0},
-    {"skip-lost", OPTION_SKIP_LOST, NULL, 0,
-     "with --versions, leave out the keys whose past value is purged, displaced or undated", 0},
-    {"dir", OPTION_DIR, "DIR", 0, "read the data directory of a stopped node", 0},
-    {"salvage", OPTION_SALVAGE, NULL, 0, "with --dir, save what is intact in a damaged directory",
-     0},
-    {"stop-before", OPTION_STOP_BEFORE, "GROUP:INDEX", 0,
-     "with --dir, leave out this log entry and the later ones of its group", 0},
-    {"etcd", OPTION_ETCD, "URL", 0, "read the keys and leases of a running etcd", 0},
-    {"archive", OPTION_ARCHIVE, NULL, 0, "read the archive, at its newest restore point", 0},
-    {"until", OPTION_UNTIL, "TIME", 0,
-     "read the archive's state of this time, such as '2026-01-05 14:30' or '2 hours ago'", 0},
-    {"until-revision", OPTION_UNTIL_REVISION, "N", 0,
-     "read the archive's state of this revision; not with shards", 0},
-    {"all-entries", OPTION_ALL_ENTRIES, NULL, 0,
-     "read the archive, including the entries after its last restore point", 0},
-    {"cluster", OPTION_CLUSTER, "ID", 0, "choose among several clusters in the archive", 0},
-    {"timeline", OPTION_TIMELINE, "N", 0, "choose among several timelines in the archive", 0},
-    {"identity", OPTION_IDENTITY, "FILE", 0, "the private key of an encrypted archive", 0},
-    {"backup-config", OPTION_BACKUP_CONFIG, "FILE", 0,
-     "the settings of the archive (/etc/trilith/backup.conf)", 0},
-    {"temp-dir", OPTION_TEMP_DIR, "DIR", 0,
-     "the directory for temporary copies of the data (TMPDIR, or /var/tmp)", 0},
-    {"format", OPTION_FORMAT, "FORMAT", 0,
-     "json (the default), or etcd for a snapshot that etcd can restore", 0},
-    {"without-data", OPTION_WITHOUT_DATA, NULL, 0,
-     "this machine has no data; use only the named sources", 0},
-    {"no-archive", OPTION_NO_ARCHIVE, NULL, 0,
-     "do not add the archive to a survivor's data, and lose what only the archive has", 0},
-    {"points", OPTION_POINTS, NULL, 0, "list each restore point instead of the periods", 0},
-    {"force", OPTION_FORCE, NULL, 0, "make a backup although none is due, and delete nothing", 0},
-    {"allow-missing", OPTION_ALLOW_MISSING, NULL, 0,
-     "continue although some groups or ranges of keys are unavailable", 0},
-    {"allow-torn", OPTION_ALLOW_TORN, NULL, 0,
-     "continue although the data is not known to be consistent", 0},
-    {"allow-changes", OPTION_ALLOW_CHANGES, NULL, 0,
-     "with --etcd, succeed although clients change keys during the copy", 0},
-    {"open", OPTION_OPEN, NULL, 0, "let secured data be served without a check of its tokens", 0},
-    {"interval", OPTION_INTERVAL, "TIME", 0, "the time between two backups of your script (1d)", 0},
-    {"duration", OPTION_DURATION, "TIME", 0, "the time since the backup began (0)", 0},
-    {"bytes", OPTION_BYTES, "N", 0, "the size of the stored backup", 0},
-    {"name", OPTION_NAME, "NAME", 0, "the name of the destination's schedule", 0},
-    {"log", OPTION_LOG, NULL, 0, "the destination's log archive, not its backups", 0},
-    {"nodes", OPTION_NODES, "N", 0, "how many nodes to start (3 for each shard)", 0},
-    {"shards", OPTION_SHARDS, "N", 0, "form a cluster with N shards (none)", 0},
-    {"secure", OPTION_SECURE, NULL, 0, "create a secret, and require TLS and tokens", 0},
-    {"read", OPTION_READ, "PREFIX", 0,
-     "let the token read the keys with this prefix; may be repeated", 0},
-    {"write", OPTION_WRITE, "PREFIX", 0,
-     "let the token read and write the keys with this prefix; may be repeated", 0},
-    {"read-all", OPTION_READ_ALL, NULL, 0, "let the token read all keys", 0},
-    {"write-all", OPTION_WRITE_ALL, NULL, 0, "let the token read and write all keys", 0},
-    {"admin", OPTION_ADMIN, NULL, 0, "let the token do everything", 0},
-    {"backup", OPTION_BACKUP, NULL, 0, "let the token make backups", 0},
-    {"certificate", OPTION_CERTIFICATE, NULL, 0,
-     "grant the rights to client certificates whose common name is NAME", 0},
-    {"any-certificate", OPTION_ANY_CERTIFICATE, NULL, 0,
-     "grant the rights to all verified client certificates without their own token", 0},
-    {"expired", OPTION_EXPIRED, NULL, 0, "remove all expired tokens instead of NAME", 0},
-    {"expires", OPTION_EXPIRES, "TIME", 0,
-     "the token's lifetime, such as 90d (default: unlimited; for rotate: as before)", 0},
-    {"overlap", OPTION_OVERLAP, "TIME", 0,
-     "how long the old text stays valid; 0 revokes it at once", 0},
-    {"mode", OPTION_MODE, "MODE", 0, "put (the default), get or mixed", 0},
-    {"idempotency", OPTION_IDEMPOTENCY, "KIND", 0, "session (the default), key or none", 0},
-    {"connections", OPTION_CONNECTIONS, "N", 0,
-     "the number of connections, each with one request at a time (64)", 0},
-    {"seconds", OPTION_SECONDS, "TIME", 0, "how long to measure, after one second of warm-up (10s)",
-     0},
-    {"keys", OPTION_KEYS, "N", 0, "how many keys to write (10000)", 0},
-    {"value-bytes", OPTION_VALUE_BYTES, "N", 0, "the size of each value in bytes (256)", 0},
-    {"no-routing", OPTION_NO_ROUTING, NULL, 0,
-     "send requests to the endpoints, not to the leader of each key's tablet", 0},
-    {"tablets", OPTION_TABLETS, NULL, 0, "show the leader, keys and requests of each tablet", 0},
-    {"zone", OPTION_ZONE, "NAME", 0, "check all nodes of this zone instead of one node", 0},
-    {"for", OPTION_FOR, "TIME", 0, "the length of the pause, at most 30d; 0 ends a pause", 0},
+    /* clang-format off */
+    VERB_OPTION_TABLE(FLAG_ROW, KEY_ROW, VALUE_ROW, KEY_ROW)
     {0},
+    /* clang-format on */
 };
 
 void command_init(struct cli_command *command, struct cli *cli)
@@ -269,7 +153,8 @@ bool command_add_word(struct cli_command *command, char *word)
 struct value {
     struct cli_command *command;
     const char *option;
-    const char *text;
+    const char *text; /* NULL for a flag */
+    size_t count;     /* the length of the text, which is followed by a NUL */
 };
 
 /* Returns the index of the value among the three names. */
@@ -404,10 +289,13 @@ static void set_stop(const struct value *value)
     }
 }
 
-/* Stores a value of --count. A single version would only be the present value. */
-static void set_versions_count(const struct value *value)
+/* Stores --count, as a flag or as a number of versions. A single version would only be the present value. */
+static void set_count(const struct value *value)
 {
     struct cli_options *options = &value->command->options;
+    options->ls.count |= value->text == NULL;
+    if (value->text == NULL) return;
+
     options->versions.count = (uint32_t)parse_number(value, 0, VERSIONS_COUNT_MAX);
     options->versions.has_count = true;
     if (options->versions.count != 1) return;
@@ -417,84 +305,62 @@ static void set_versions_count(const struct value *value)
                          VERSIONS_COUNT_MAX);
 }
 
-static void set_flag(struct cli_options *options, int key)
+static void set_if_match(const struct value *value)
 {
-    options->write.if_absent |= key == OPTION_IF_ABSENT;
-    options->write.if_exists |= key == OPTION_IF_EXISTS;
-    options->write.keeps_expiry |= key == OPTION_KEEP_EXPIRY;
-    options->is_all |= key == OPTION_ALL;
-    options->is_confirmed |= key == OPTION_YES;
-    options->watch.has_previous |= key == OPTION_PREVIOUS;
-    options->is_dry_run |= key == OPTION_DRY_RUN;
-    options->skips_wait |= key == OPTION_NO_WAIT;
-    options->scan.reverse |= key == OPTION_REVERSE;
-    options->scan.keys_only |= key == OPTION_KEYS_ONLY;
-    options->scan.independent_pages |= key == OPTION_INDEPENDENT_PAGES;
-    options->ls.count |= key == OPTION_COUNT;
-    options->versions.is_exported |= key == OPTION_VERSIONS;
-    options->versions.skips_expiring |= key == OPTION_SKIP_EXPIRING;
-    options->versions.skips_lost |= key == OPTION_SKIP_LOST;
-    options->has_backup |= key == OPTION_BACKUP;
-    options->schedule.is_log |= key == OPTION_LOG;
-    options->sources.has_archive |= key == OPTION_ARCHIVE;
-    options->sources.is_salvaging |= key == OPTION_SALVAGE;
-    options->archive.has_all_entries |= key == OPTION_ALL_ENTRIES;
-    options->archive.shows_points |= key == OPTION_POINTS;
-    options->archive.is_forced |= key == OPTION_FORCE;
-    options->recover.has_no_data |= key == OPTION_WITHOUT_DATA;
-    options->recover.omits_archive |= key == OPTION_NO_ARCHIVE;
-    options->allows_missing |= key == OPTION_ALLOW_MISSING;
-    options->allows_torn |= key == OPTION_ALLOW_TORN;
-    options->sources.allows_changes |= key == OPTION_ALLOW_CHANGES;
-    options->allows_open |= key == OPTION_OPEN;
-    options->shows_tablets |= key == OPTION_TABLETS;
-    options->demo.is_secure |= key == OPTION_SECURE;
-    options->token.rights.reads_all |= key == OPTION_READ_ALL;
-    options->token.rights.writes_all |= key == OPTION_WRITE_ALL;
-    options->token.rights.is_admin |= key == OPTION_ADMIN;
-    options->token.rights.is_certificate |= key == OPTION_CERTIFICATE;
-    options->token.rights.is_any_certificate |= key == OPTION_ANY_CERTIFICATE;
-    options->token.selects_expired |= key == OPTION_EXPIRED;
+    struct trilith_write_options *write = &value->command->options.write;
+    write->if_match = (uint64_t)parse_number(value, 0, INT64_MAX);
+    /* For libtrilith, the revision 0 is no condition at all. */
+    write->if_absent = write->if_match == 0;
 }
 
-/* Stores an option whose value is a key, which may contain any byte. Returns false if the option is
- * of another kind. */
-static bool set_key_option(struct cli_command *command, int key, const char *text, size_t count)
+static void set_leased(const struct value *value)
 {
-    struct cli_options *options = &command->options;
-    switch (key) {
-    case OPTION_PREFIX:
-        options->scan.prefix = text;
-        options->scan.prefix_bytes = count;
-        return true;
-    case OPTION_START:
-        options->scan.start = text;
-        options->scan.start_bytes = count;
-        return true;
-    case OPTION_END:
-        options->scan.end = text;
-        options->scan.end_bytes = count;
-        return true;
-    case OPTION_DELIMITER:
-        options->ls.delimiter = text;
-        options->ls.delimiter_bytes = count;
-        return true;
-    case OPTION_TAG:
-        options->lease.tag = text;
-        options->lease.tag_bytes = count;
-        return true;
-    case OPTION_READ:
-    case OPTION_WRITE:
-        if (count == 0) {
-            const char *name = key == OPTION_WRITE ? "write" : "read";
-            (void)command_refuse(command, "--%s is empty; granting all keys requires --%s-all",
-                                 name, name);
-        } else if (!cli_rights_add(&options->token.rights, key == OPTION_WRITE, text, count)) {
-            (void)command_refuse(command, "a token has at most %u prefixes", CLI_GRANTS_MAX);
-        }
-        return true;
-    default:
-        return false;
+    bool skips = strcmp(value->text, "skip") == 0;
+    value->command->options.leased = skips ? CLI_LEASED_SKIP : CLI_LEASED_KEEP;
+    if (skips || strcmp(value->text, "keep") == 0) return;
+    (void)command_refuse(value->command, "--leased is skip or keep, not \"%.60s\"", value->text);
+}
+
+static void set_format(const struct value *value)
+{
+    value->command->options.exports_etcd = strcmp(value->text, "etcd") == 0;
+    if (value->command->options.exports_etcd || strcmp(value->text, "json") == 0) return;
+    (void)command_refuse(value->command, "--format is json or etcd, not \"%.60s\"", value->text);
+}
+
+static void set_until(const struct value *value)
+{
+    value->command->options.archive.until_text = value->text;
+    value->command->options.archive.until_ms = parse_time_ms(value);
+}
+
+static void set_pause(const struct value *value)
+{
+    value->command->options.members.pause_s = parse_period(value, 0, PAUSE_S_MAX);
+    value->command->options.members.has_pause = true;
+}
+
+static void add_dir(const struct value *value)
+{
+    struct cli_sources *sources = &value->command->options.sources;
+    if (sources->dirs_count < CLI_ARGS_MAX) {
+        sources->dirs[sources->dirs_count++] = parse_path(value);
+    } else {
+        (void)command_refuse(value->command, "a command has at most %u sources", SOURCES_MAX);
+    }
+}
+
+/* Stores a value of --read or --write. */
+static void add_grant(const struct value *value)
+{
+    struct cli_command *command = value->command;
+    bool is_write = strcmp(value->option, "write") == 0;
+    if (value->count == 0) {
+        (void)command_refuse(command, "--%s is empty; granting all keys requires --%s-all",
+                             value->option, value->option);
+    } else if (!cli_rights_add(&command->options.token.rights, is_write, value->text,
+                               value->count)) {
+        (void)command_refuse(command, "a token has at most %u prefixes", CLI_GRANTS_MAX);
     }
 }
 
@@ -536,193 +402,32 @@ static void set_common_option(struct cli_command *command, int key, const struct
     case OPTION_CLIENT_KEY:
         command->credentials.key_file = parse_path(value);
         break;
+    case OPTION_ALLOW_PLAIN_TOKEN:
+        command->credentials.allows_plain_token = true;
+        break;
     default:
         TL_ASSERT(key == OPTION_TIMEOUT);
         set_timeout(cli, parse_timeout_ms(value));
     }
 }
 
-/* Stores an option that sets the size of a demo cluster or the load of `bench`. */
-static void set_size_option(struct cli_command *command, int key, const struct value *value)
-{
-    static const char *const kinds[] = {
-        [LOAD_SESSIONS] = "session", [LOAD_PLAIN_KEYS] = "key", [LOAD_NO_KEYS] = "none"};
-    static const char *const modes[] = {
-        [LOAD_PUT] = "put", [LOAD_GET] = "get", [LOAD_MIXED] = "mixed"};
-    struct load_settings *load = &command->load;
-    switch (key) {
-    case OPTION_NODES:
-        command->options.demo.nodes_count = (uint32_t)parse_number(value, 1, CLI_NODES_MAX);
-        break;
-    case OPTION_SHARDS:
-        command->options.demo.shards_count = (uint32_t)parse_number(value, 1, CLI_NODES_MAX / 2);
-        break;
-    case OPTION_MODE:
-        load->mode = (enum load_mode)parse_one_of(value, modes);
-        break;
-    case OPTION_IDEMPOTENCY:
-        load->idempotency = (enum load_idempotency)parse_one_of(value, kinds);
-        break;
-    case OPTION_CONNECTIONS:
-        load->connections_count = (uint32_t)parse_number(value, 1, LOAD_CONNECTIONS_MAX);
-        break;
-    case OPTION_SECONDS:
-        load->seconds = parse_seconds(value, LOAD_SECONDS_MAX);
-        break;
-    case OPTION_KEYS:
-        load->keys_count = (uint32_t)parse_number(value, 1, BENCH_KEYS_MAX);
-        break;
-    default:
-        TL_ASSERT(key == OPTION_VALUE_BYTES);
-        load->value_bytes = (uint32_t)parse_number(value, 1, LOAD_VALUE_BYTES_MAX);
-    }
-}
-
-/* Stores an option whose value may be many days. Returns false if the option is of another kind. */
-static bool set_period_option(struct cli *cli, int key, const struct value *value)
-{
-    switch (key) {
-    case OPTION_EXPIRES:
-        cli->options->token.expires_s = parse_period(value, 1, CLI_TOKEN_SECONDS_MAX);
-        return true;
-    case OPTION_OVERLAP:
-        cli->options->token.overlap_s = parse_period(value, 0, CLI_TOKEN_SECONDS_MAX);
-        return true;
-    case OPTION_FOR:
-        cli->options->members.pause_s = parse_period(value, 0, PAUSE_S_MAX);
-        cli->options->members.has_pause = true;
-        return true;
-    case OPTION_DELETED_FOR:
-        cli->options->versions.deleted_for_s = parse_period(value, 1, DELETED_FOR_S_MAX);
-        return true;
-    case OPTION_INTERVAL:
-        cli->options->schedule.interval_s = parse_period(value, 1, SCHEDULE_INTERVAL_S_MAX);
-        return true;
-    case OPTION_DURATION:
-        cli->options->schedule.duration_s = parse_period(value, 0, SCHEDULE_INTERVAL_S_MAX);
-        return true;
-    default:
-        return false;
-    }
-}
-
-/* Stores an option for a source or its data. Returns false if the option is of another kind. */
-static bool set_source_option(struct cli_command *command, int key, const struct value *value)
-{
-    struct cli_options *options = &command->options;
-    switch (key) {
-    case OPTION_DIR:
-        if (options->sources.dirs_count < CLI_ARGS_MAX) {
-            options->sources.dirs[options->sources.dirs_count++] = parse_path(value);
-        } else {
-            (void)command_refuse(command, "a command has at most %u sources", SOURCES_MAX);
-        }
-        return true;
-    case OPTION_STOP_BEFORE:
-        set_stop(value);
-        return true;
-    case OPTION_ETCD:
-        options->sources.etcd_url = value->text;
-        return true;
-    case OPTION_UNTIL:
-        options->archive.until_text = value->text;
-        options->archive.until_ms = parse_time_ms(value);
-        return true;
-    case OPTION_UNTIL_REVISION:
-        options->archive.until_revision = (uint64_t)parse_number(value, 1, RAFT_NUMBER_MAX);
-        return true;
-    case OPTION_CLUSTER:
-        set_cluster(value);
-        return true;
-    case OPTION_TIMELINE:
-        options->archive.timeline = (uint32_t)parse_number(value, 1, UINT32_MAX);
-        return true;
-    case OPTION_IDENTITY:
-        options->archive.identity = parse_path(value);
-        return true;
-    case OPTION_BACKUP_CONFIG:
-        options->archive.config_file = parse_path(value);
-        return true;
-    case OPTION_TEMP_DIR:
-        options->temp_dir = parse_path(value);
-        return true;
-    case OPTION_LEASED:
-        options->leased = strcmp(value->text, "skip") == 0 ? CLI_LEASED_SKIP : CLI_LEASED_KEEP;
-        if (options->leased == CLI_LEASED_KEEP && strcmp(value->text, "keep") != 0)
-            (void)command_refuse(command, "--leased is skip or keep, not \"%.60s\"", value->text);
-        return true;
-    case OPTION_FORMAT:
-        options->exports_etcd = strcmp(value->text, "etcd") == 0;
-        if (!options->exports_etcd && strcmp(value->text, "json") != 0)
-            (void)command_refuse(command, "--format is json or etcd, not \"%.60s\"", value->text);
-        return true;
-    default:
-        return false;
-    }
-}
+#define SET_FLAG(id, name, field, help) \
+    if (key == OPTION_##id) command->field = true;
+#define SET_KEY(id, name, argument, field, help) \
+    if (key == OPTION_##id) command->field = value->text, command->field##_bytes = value->count;
+#define SET_VALUE(id, name, argument, field, expression, help) \
+    if (key == OPTION_##id) command->field = (__typeof__(command->field))(expression);
+#define SET_OWN(id, name, argument, function, help) \
+    if (key == OPTION_##id) function(value);
 
 static void set_own_option(struct cli_command *command, int key, const struct value *value)
 {
     static const char *const levels[] = {"linearizable", "causal", "local"};
-    struct cli *cli = command->cli;
-    switch (key) {
-    case OPTION_CONSISTENCY:
-        cli->options->consistency = levels[parse_one_of(value, levels)];
-        break;
-    case OPTION_TYPE:
-        cli->options->write.content_type = value->text;
-        break;
-    case OPTION_BY:
-        cli->options->incr_by = parse_number(value, INT64_MIN, INT64_MAX);
-        break;
-    case OPTION_IF_MATCH:
-        cli->options->write.if_match = (uint64_t)parse_number(value, 0, INT64_MAX);
-        /* For libtrilith, the revision 0 is no condition at all. */
-        cli->options->write.if_absent = cli->options->write.if_match == 0;
-        break;
-    case OPTION_IDEMPOTENCY_KEY:
-        cli->options->write.idempotency_key = value->text;
-        break;
-    case OPTION_TTL:
-        cli->options->write.ttl_s = parse_seconds(value, TTL_S_MAX);
-        break;
-    case OPTION_LEASE:
-        cli->options->write.lease = (uint64_t)parse_number(value, 1, INT64_MAX);
-        break;
-    case OPTION_SINCE:
-        cli->options->watch.since = value->text;
-        break;
-    case OPTION_AT:
-        cli->options->scan.at = value->text;
-        break;
-    case OPTION_BYTES:
-        cli->options->schedule.bytes = parse_number(value, 1, SCHEDULE_BACKUP_BYTES_MAX);
-        break;
-    case OPTION_NAME:
-        cli->options->schedule.name = value->text;
-        break;
-    case OPTION_ZONE:
-        cli->options->members.zone = value->text;
-        break;
-    case OPTION_GROUP:
-        cli->options->group = parse_number(value, 0, UINT32_MAX);
-        break;
-    case OPTION_FROM:
-        cli->options->log_from = (uint64_t)parse_number(value, 1, INT64_MAX);
-        break;
-    case OPTION_REVISION:
-        cli->options->revision = (uint64_t)parse_number(value, 1, INT64_MAX);
-        break;
-    case OPTION_COUNT:
-        set_versions_count(value);
-        break;
-    case OPTION_LIMIT:
-        cli->options->limit = (uint64_t)parse_number(value, 1, INT64_MAX);
-        break;
-    default:
-        if (!set_period_option(cli, key, value) && !set_source_option(command, key, value))
-            set_size_option(command, key, value);
-    }
+    static const char *const idempotency_kinds[] = {
+        [LOAD_SESSIONS] = "session", [LOAD_PLAIN_KEYS] = "key", [LOAD_NO_KEYS] = "none"};
+    static const char *const load_modes[] = {
+        [LOAD_PUT] = "put", [LOAD_GET] = "get", [LOAD_MIXED] = "mixed"};
+    VERB_OPTION_TABLE(SET_FLAG, SET_KEY, SET_VALUE, SET_OWN)
 }
 
 static const struct argp_option *find_option(int key)
@@ -742,7 +447,7 @@ bool command_takes_value(const struct cli_command *command, int key)
 bool command_set_option(struct cli_command *command, int key, const char *text, size_t count)
 {
     const struct argp_option *option = find_option(key);
-    const struct value value = {command, option->name, text};
+    const struct value value = {command, option->name, text, count};
     /* The user may expect that both values count, or have overlooked the first. */
     const option_set single = OPTIONS_POINT | OPTIONS_RANGE | BIT(OPTION_CLUSTER) |
                               BIT(OPTION_TIMELINE) | BIT(OPTION_IDENTITY) | BIT(OPTION_ETCD) |
@@ -751,15 +456,12 @@ bool command_set_option(struct cli_command *command, int key, const char *text, 
         return command_refuse(command, "--%s is given twice", option->name);
     if (key > OPTION_TIMEOUT) command->given |= BIT(key);
 
-    if (text == NULL) {
-        set_flag(&command->options, key);
-        command->cli->is_unrouted |= key == OPTION_NO_ROUTING;
-        command->credentials.allows_plain_token |= key == OPTION_ALLOW_PLAIN_TOKEN;
-    } else if (!set_key_option(command, key, text, count)) {
-        if (strlen(text) != count)
-            return command_refuse(command, "--%s contains a NUL", option->name);
-        (key > OPTION_TIMEOUT ? set_own_option : set_common_option)(command, key, &value);
-    }
+    const option_set keys = OPTIONS_RANGE | BIT(OPTION_DELIMITER) | BIT(OPTION_TAG) |
+                            BIT(OPTION_READ) | BIT(OPTION_WRITE);
+    bool is_key = key > OPTION_TIMEOUT && (keys & BIT(key)) != 0;
+    if (text != NULL && !is_key && strlen(text) != count)
+        return command_refuse(command, "--%s contains a NUL", option->name);
+    (key > OPTION_TIMEOUT ? set_own_option : set_common_option)(command, key, &value);
     return command->error[0] == '\0';
 }
 
@@ -929,7 +631,8 @@ bool command_check(struct cli_command *command)
     if (mistake != NULL) return refuse_with_usage(command, mistake);
 
     /* For a watch, --since is a position instead, which only a node can check. */
-    const struct value since = {command, "since", command->options.watch.since};
+    const struct value since = {
+        .command = command, .option = "since", .text = command->options.watch.since};
     if (since.text != NULL && command->verb->run != cli_watch)
         command->options.archive.since_ms = parse_since_ms(since);
     if (command->error[0] != '\0') return false;

@@ -74,7 +74,7 @@ libcli_a_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
 
 bin_PROGRAMS += trilith
 trilith_SOURCES = src/trilith/command.c src/trilith/command.h src/trilith/command_sources.c \
-    src/trilith/help.c src/trilith/main.c src/trilith/verb_table.c
+    src/trilith/help.c src/trilith/main.c src/trilith/option_table.h src/trilith/verb_table.c
 trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c src/trilith/shell/local_cluster.h \
     src/trilith/shell/shell.c src/trilith/shell/shell.h src/trilith/shell/shell_child.c \
     src/trilith/shell/shell_complete.c src/trilith/shell/shell_editor.c src/trilith/shell/shell_line.c \

@@ -71,7 +71,7 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
         is_ok = parse_word(state, command, text);
     } else if (key == ARGP_KEY_END) {
         is_ok = parse->info_option != 0 ? check_info_option(parse) : command_check(command);
-    } else if (key <= OPTION_COUNT) { /* The other keys of argp itself are higher. */
+    } else if (key < OPTIONS_END) { /* The other keys of argp itself are higher. */
         /* argp passes an optional value, which only --count has, only after an equals sign. */
         if (text == NULL && command_takes_value(command, key) && state->next < state->argc)
             text = state->argv[state->next++];
