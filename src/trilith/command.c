@@ -321,13 +321,6 @@ static void set_leased(const struct value *value)
     (void)command_refuse(value->command, "--leased is skip or keep, not \"%.60s\"", value->text);
 }
 
-static void set_format(const struct value *value)
-{
-    value->command->options.exports_etcd = strcmp(value->text, "etcd") == 0;
-    if (value->command->options.exports_etcd || strcmp(value->text, "json") == 0) return;
-    (void)command_refuse(value->command, "--format is json or etcd, not \"%.60s\"", value->text);
-}
-
 static void set_until(const struct value *value)
 {
     value->command->options.archive.until_text = value->text;
@@ -425,8 +418,6 @@ static void set_own_option(struct cli_command *command, int key, const struct va
     static const char *const levels[] = {"linearizable", "causal", "local"};
     static const char *const idempotency_kinds[] = {
         [LOAD_SESSIONS] = "session", [LOAD_PLAIN_KEYS] = "key", [LOAD_NO_KEYS] = "none"};
-    static const char *const load_modes[] = {
-        [LOAD_PUT] = "put", [LOAD_GET] = "get", [LOAD_MIXED] = "mixed"};
     VERB_OPTION_TABLE(SET_FLAG, SET_KEY, SET_VALUE, SET_OWN)
 }
 
@@ -557,6 +548,11 @@ static const char *check_versions(const struct verb *verb, const struct cli *cli
                    ? "--count 0 and --deleted-for exclude each other"
                    : NULL;
     }
+    if (verb->run == cli_versions_rollback) {
+        return (options->archive.until_ms != 0) == (options->archive.until_revision != 0)
+                   ? "expected either --until or --until-revision"
+                   : NULL;
+    }
     if (verb->run != cli_versions_revert && verb->run != cli_versions_purge) return NULL;
 
     bool has_key = cli->args_count > 1;
@@ -581,6 +577,9 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
         return has_key && cli->args[cli->args_count - 1][0] == '\0' ? "an argument is empty" : NULL;
     if (strcmp(verb->name, "archive") == 0) return check_archive(verb, options);
     if (strcmp(verb->name, "versions") == 0) return check_versions(verb, cli);
+    if (verb->run == cli_import)
+        return options->scan.prefix != NULL && options->scan.prefix_bytes == 0 ? "--prefix is empty"
+                                                                               : NULL;
     if (verb->run == cli_scan) {
         if (options->ls.count && options->ls.delimiter != NULL)
             return "--count and --delimiter exclude each other";
@@ -615,9 +614,48 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     }
     if (options->token.rights.is_certificate && options->token.rights.is_any_certificate)
         return "--certificate and --any-certificate exclude each other";
-    if (verb->run == cli_lock && options->lock_command == NULL)
+    if (verb->runs_program && verb->run != cli_mirror && options->program == NULL)
         return "the command after -- is missing";
     return NULL;
+}
+
+/* Parses the permissions of a mirror's files, which their owner must be able to read. */
+static uint32_t parse_file_mode(const struct value *value)
+{
+    size_t count = strspn(value->text, "01234567");
+    unsigned long mode = strtoul(value->text, NULL, 8);
+    if (value->text[count] == '\0' && mode >= 0400 && mode <= 0777) return (uint32_t)mode;
+    (void)command_refuse(value->command,
+                         "--%s takes octal permissions from 400 to 777, such as 644, not \"%.60s\"",
+                         value->option, value->text);
+    return 0;
+}
+
+/* Parses the options whose meaning depends on the verb, which may have followed them. */
+static void parse_by_verb(struct cli_command *command)
+{
+    static const char *const modes[] = {
+        [LOAD_PUT] = "put", [LOAD_GET] = "get", [LOAD_MIXED] = "mixed"};
+    struct cli_options *options = &command->options;
+    const struct verb *verb = command->verb;
+
+    /* For a watch, --since is a position instead, which only a node can check. */
+    const struct value since = {command, "since", options->watch.since};
+    if (since.text != NULL && verb->run != cli_watch)
+        options->archive.since_ms = parse_since_ms(since);
+
+    const struct value mode = {command, "mode", command->mode};
+    if (mode.text != NULL && verb->run == cli_mirror) {
+        options->config.file_mode = parse_file_mode(&mode);
+    } else if (mode.text != NULL) {
+        command->load.mode = (enum load_mode)parse_one_of(&mode, modes);
+    }
+
+    /* The reader of import and sync checks their formats. */
+    if (options->format == NULL || verb->run != cli_export) return;
+    options->exports_etcd = strcmp(options->format, "etcd") == 0;
+    if (!options->exports_etcd && strcmp(options->format, "json") != 0)
+        (void)command_refuse(command, "--format is json or etcd, not \"%.60s\"", options->format);
 }
 
 bool command_check(struct cli_command *command)

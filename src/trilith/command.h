@@ -60,6 +60,7 @@ struct verb {
     uint32_t sources;     /* the set of the kinds of sources that the verb reads, or 0 */
     bool is_offline;      /* true if the verb needs no client, or creates its own */
     bool is_standalone;   /* true if the verb cannot run in the shell */
+    bool runs_program;    /* true if the words after the arguments and "--" are a command */
     const char *heading;  /* the title of the help section that begins with this verb, or NULL */
     const char *summary;  /* the verb's line in the short help; NULL if that only names the verb */
     const char *notes;    /* paragraphs for the verb's own help, or NULL */
@@ -84,6 +85,7 @@ struct cli_command {
     struct cli *cli;         /* the parsed arguments and most options; their texts are borrowed */
     const struct verb *verb; /* NULL until the verb has been parsed */
     option_set given;        /* the set of options parsed so far */
+    const char *mode;        /* the text of --mode, whose meaning depends on the verb */
     struct cli_options options;
     struct load_settings load;
     struct trilith_credentials_options credentials;

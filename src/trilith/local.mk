@@ -63,6 +63,9 @@ libcli_a_SOURCES += src/trilith/versions/changes.c src/trilith/versions/indexes.
     src/trilith/versions/list.c src/trilith/versions/past_select.c src/trilith/versions/past_select.h \
     src/trilith/versions/past_state.c src/trilith/versions/past_state.h src/trilith/versions/purge.c \
     src/trilith/versions/revert.c src/trilith/versions/rules.c src/trilith/versions/rules.h
+libcli_a_SOURCES += src/trilith/keys/du.c
+include src/trilith/sync/local.mk
+include src/trilith/deliver/local.mk
 # An import reads its rows with the JSON reader of the server.
 libcli_a_SOURCES += src/http/syntax/json.c src/http/syntax/json_reader.c src/http/syntax/parse.c
 # Only the command line uses gRPC, so this file is not in libtrilith.

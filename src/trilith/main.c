@@ -29,17 +29,19 @@ struct parse {
     bool is_after_verb; /* true if that option followed the verb, and so may be a key or a value */
 };
 
-/* Adds a word to the command. For `lock`, everything after the first "--" that follows the key is
- * the command to run. */
+/* Adds a word to the command. For a verb such as `lock`, everything after the first "--" that
+ * follows its arguments is the program to run. */
 static bool parse_word(struct argp_state *state, struct cli_command *command, char *word)
 {
-    bool has_lock_key = command_has_arguments(command) && command->verb->run == cli_lock;
+    const struct verb *verb = command->verb;
+    bool expects_program =
+        verb != NULL && verb->runs_program && command->cli->args_count == verb->args_max;
     bool is_first_quoted = state->quoted == state->next - 1;
-    if (!has_lock_key || (!is_first_quoted && strcmp(word, "--") != 0)) {
+    if (!expects_program || (!is_first_quoted && strcmp(word, "--") != 0)) {
         return command_add_word(command, word);
     }
     int first = is_first_quoted ? state->next - 1 : state->next;
-    if (first < state->argc) command->cli->options->lock_command = &state->argv[first];
+    if (first < state->argc) command->cli->options->program = &state->argv[first];
     state->next = state->argc;
     return true;
 }

@@ -75,6 +75,16 @@
         "with --versions, leave out the keys that had a TTL or a lease, such as locks")            \
     FLAG(SKIP_LOST, "skip-lost", options.versions.skips_lost,                                      \
         "with --versions, leave out the keys whose past value is purged, displaced or undated")    \
+    FLAG(DIFF, "diff", options.config.shows_values,                                                \
+        "also show the old and new values, which may be secrets")                                  \
+    FLAG(IN_STEPS, "in-steps", options.config.allows_steps,                                        \
+        "divide a change that is too large for one transaction; readers then see parts of it")     \
+    FLAG(ALLOW_EMPTY, "allow-empty", options.config.allows_empty,                                  \
+        "continue although the source has no keys")                                                \
+    FLAG(FOLLOW, "follow", options.config.follows,                                                 \
+        "keep the directory current, until a signal arrives")                                      \
+    VALUE(VALUE, "value", "TEXT", options.lock_value, value->text,                                 \
+        "store this text in the lock, such as the holder's address")                               \
     OWN(DIR, "dir", "DIR", add_dir, "read the data directory of a stopped node")                   \
     FLAG(SALVAGE, "salvage", options.sources.is_salvaging,                                         \
         "with --dir, save what is intact in a damaged directory")                                  \
@@ -100,7 +110,7 @@
         "the settings of the archive (/etc/trilith/backup.conf)")                                  \
     VALUE(TEMP_DIR, "temp-dir", "DIR", options.temp_dir, parse_path(value),                        \
         "the directory for temporary copies of the data (TMPDIR, or /var/tmp)")                    \
-    OWN(FORMAT, "format", "FORMAT", set_format,                                                    \
+    VALUE(FORMAT, "format", "FORMAT", options.format, value->text,                                 \
         "json (the default), or etcd for a snapshot that etcd can restore")                        \
     FLAG(WITHOUT_DATA, "without-data", options.recover.has_no_data,                                \
         "this machine has no data; use only the named sources")                                    \
@@ -154,8 +164,7 @@
     VALUE(OVERLAP, "overlap", "TIME", options.token.overlap_s,                                     \
         parse_period(value, 0, CLI_TOKEN_SECONDS_MAX),                                             \
         "how long the old text stays valid; 0 revokes it at once")                                 \
-    VALUE(MODE, "mode", "MODE", load.mode, parse_one_of(value, load_modes),                        \
-        "put (the default), get or mixed")                                                         \
+    VALUE(MODE, "mode", "MODE", mode, value->text, "put (the default), get or mixed")              \
     VALUE(IDEMPOTENCY, "idempotency", "KIND", load.idempotency,                                    \
         parse_one_of(value, idempotency_kinds), "session (the default), key or none")              \
     VALUE(CONNECTIONS, "connections", "N", load.connections_count,                                 \

@@ -44,6 +44,9 @@
      BIT(OPTION_ALLOW_CHANGES) | BIT(OPTION_TEMP_DIR))
 #define OPTIONS_DAMAGE (BIT(OPTION_SALVAGE) | BIT(OPTION_STOP_BEFORE))
 #define OPTIONS_PERIOD (OPTIONS_HISTORY | BIT(OPTION_SINCE) | BIT(OPTION_UNTIL))
+#define OPTIONS_SYNC                                                                   \
+    (BIT(OPTION_DRY_RUN) | BIT(OPTION_YES) | BIT(OPTION_DIFF) | BIT(OPTION_IN_STEPS) | \
+     BIT(OPTION_ALLOW_EMPTY) | BIT(OPTION_SKIP_EXPIRING))
 #define OPTIONS_LOG_SHOW (BIT(OPTION_GROUP) | BIT(OPTION_FROM) | BIT(OPTION_LIMIT))
 
 static const char recover_notes[] =
@@ -128,6 +131,8 @@ const struct verb verbs[] = {
                  "scan shop/ --count"},
     {"ls", NULL, "[PREFIX]", "the same as scan", cli_scan, 0, 1, .options = OPTIONS_SCAN,
      .examples = "ls shop/ --delimiter /"},
+    {"du", NULL, "[PREFIX]", "show the number and the size of the keys in each folder", cli_du, 0,
+     1, .options = BIT(OPTION_DELIMITER) | BIT(OPTION_INDEPENDENT_PAGES), .examples = "du cfg/"},
     {"txn", NULL, "[JSON|FILE|-]", "execute a transaction", cli_txn, 0, 1,
      .options = BIT(OPTION_IDEMPOTENCY_KEY), .summary = "execute a transaction",
      .examples =
@@ -159,6 +164,12 @@ const struct verb verbs[] = {
      2,
      .options = BIT(OPTION_REVISION) | BIT(OPTION_IF_MATCH) | BIT(OPTION_TTL) | BIT(OPTION_LEASE),
      .examples = "versions revert cfg/web.env --revision 812 --if-match 907"},
+    {"versions", "rollback", "PREFIX",
+     "return all keys with this prefix to their state of an earlier time, in one transaction",
+     cli_versions_rollback, 2, 2,
+     .options =
+         OPTIONS_SYNC | BIT(OPTION_UNTIL) | BIT(OPTION_UNTIL_REVISION) | BIT(OPTION_SKIP_LOST),
+     .timeout_ms = LONG_TIMEOUT_MS, .examples = "versions rollback cfg/ --until 14:30"},
     {"versions", "purge", "[KEY]",
      "delete the earlier values of a key, or of all keys with a --prefix", cli_versions_purge, 1, 2,
      .options = BIT(OPTION_PREFIX) | BIT(OPTION_YES), .timeout_ms = PURGE_TIMEOUT_MS,
@@ -166,6 +177,23 @@ const struct verb verbs[] = {
     {"checkpoint", NULL, "",
      "print the current position, which you can later pass to --at or --since", cli_checkpoint, 0,
      0, .examples = "checkpoint"},
+
+    {"sync", NULL, "DIR|FILE PREFIX",
+     "make the keys with this prefix equal to a directory or a file, in one transaction", cli_sync,
+     2, 2, .options = OPTIONS_SYNC | BIT(OPTION_FORMAT), .timeout_ms = LONG_TIMEOUT_MS,
+     .heading = "Configuration", .summary = "make a prefix equal to a directory or a file",
+     .examples = "sync ./config cfg/ --dry-run\n"
+                 "sync app.env cfg/env/ --yes"},
+    {"mirror", NULL, "PREFIX DIR [-- COMMAND...]",
+     "write the keys with this prefix to DIR/current, and run a command after each change",
+     cli_mirror, 2, 2, .options = BIT(OPTION_FOLLOW) | BIT(OPTION_MODE) | BIT(OPTION_ALLOW_EMPTY),
+     .is_standalone = true, .runs_program = true, .summary = "keep a directory equal to a prefix",
+     .examples = "mirror cfg/web/ /etc/web.d --follow -- systemctl reload web"},
+    {"exec", NULL, "PREFIX -- COMMAND...",
+     "run a command with the keys of this prefix as further environment variables", cli_exec, 1, 1,
+     .options = BIT(OPTION_ALLOW_EMPTY), .is_standalone = true, .runs_program = true,
+     .summary = "run a command with a prefix as its environment",
+     .examples = "exec cfg/env/ -- ./server"},
 
     {"lease", "grant", "", "create a lease with --ttl, and print its id", cli_lease, 1, 1,
      .options = BIT(OPTION_TTL) | BIT(OPTION_TAG) | BIT(OPTION_IDEMPOTENCY_KEY),
@@ -177,11 +205,13 @@ const struct verb verbs[] = {
      .examples = "lease keep 4711"},
     {"lease", "show", "ID", "print a lease's time to live, the time that is left, and its keys",
      cli_lease, 2, 2, .examples = "lease show 4711"},
+    {"lease", "list", "", "list all leases", cli_lease, 1, 1, .examples = "lease list"},
     {"lease", "revoke", "ID", "end a lease, and delete its keys", cli_lease, 2, 2,
      .options = BIT(OPTION_IDEMPOTENCY_KEY), .examples = "lease revoke 4711"},
     {"lock", NULL, "KEY -- COMMAND...",
      "wait for a lock, run a command while holding it, and exit with the command's exit code",
-     cli_lock, 1, 1, .options = BIT(OPTION_TTL), .summary = "run a command while holding a lock",
+     cli_lock, 1, 1, .options = BIT(OPTION_TTL) | BIT(OPTION_VALUE), .runs_program = true,
+     .summary = "run a command while holding a lock",
      .examples = "lock locks/report -- ./make-report\n"
                  "lock locks/report --timeout 0 -- ./make-report"},
 
@@ -257,7 +287,8 @@ const struct verb verbs[] = {
      "check a whole export, and then write its keys into the cluster; also reads the output of "
      "`etcdctl get -w json` and `consul kv export`",
      cli_import, 1, 1,
-     .options = BIT(OPTION_IF_ABSENT) | BIT(OPTION_LEASED) | BIT(OPTION_NO_ROUTING),
+     .options = BIT(OPTION_IF_ABSENT) | BIT(OPTION_LEASED) | BIT(OPTION_NO_ROUTING) |
+                BIT(OPTION_PREFIX) | BIT(OPTION_DRY_RUN) | BIT(OPTION_FORMAT),
      .timeout_ms = LONG_TIMEOUT_MS,
      .summary = "read keys from an export of Trilith, etcd or Consul",
      .examples = "import --if-absent shop.jsonl"},

@@ -138,12 +138,21 @@ struct cli_options {
         bool skips_expiring; /* --skip-expiring */
         bool skips_lost;     /* --skip-lost */
     } versions;
+    struct {
+        uint32_t file_mode; /* --mode of mirror */
+        bool shows_values;  /* --diff */
+        bool allows_steps;  /* --in-steps */
+        bool allows_empty;  /* --allow-empty */
+        bool follows;       /* --follow */
+    } config;
+    const char *format;     /* --format */
+    const char *lock_value; /* --value */
     uint64_t revision;
     enum cli_leased leased;
     uint64_t log_from;
-    int64_t incr_by;           /* 1 if not given */
-    char *const *lock_command; /* NULL-terminated */
-    bool tries_lock_once;      /* --timeout 0 */
+    int64_t incr_by;      /* 1 if not given */
+    char *const *program; /* the words after "--", NULL-terminated */
+    bool tries_lock_once; /* --timeout 0 */
     bool allows_torn, exports_etcd, shows_tablets;
 };
 
@@ -183,6 +192,11 @@ int cli_versions_list(struct cli *cli);
 int cli_versions_changes(struct cli *cli);
 int cli_versions_revert(struct cli *cli);
 int cli_versions_purge(struct cli *cli);
+int cli_versions_rollback(struct cli *cli);
+int cli_sync(struct cli *cli);
+int cli_mirror(struct cli *cli);
+int cli_exec(struct cli *cli);
+int cli_du(struct cli *cli);
 int cli_checkpoint(struct cli *cli);
 int cli_lease(struct cli *cli);
 int cli_lock(struct cli *cli);

@@ -169,7 +169,7 @@ static void print_report(const struct holder *holder, const struct guard_report 
 {
     const char *message = NULL;
     if (report->exec_errno != 0) {
-        (void)fprintf(stderr, "trilith: lock: %s: %s\n", holder->cli->options->lock_command[0],
+        (void)fprintf(stderr, "trilith: lock: %s: %s\n", holder->cli->options->program[0],
                       strerror(report->exec_errno));
     } else if (report->has_died) {
         message = "the guard process was killed, and the command with it";
@@ -189,7 +189,7 @@ int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes)
         .lock = {.key = key, .key_bytes = key_bytes, .ttl_s = ttl_s},
         .wait_until_ms = cli->has_timeout ? trilith_lock_clock_ms() + cli->timeout_ms : UINT64_MAX};
     /* Start the guard first, so that it is not forked while resolver threads are running. */
-    if (!guard_begin(&guard, cli->options->lock_command, ttl_s)) {
+    if (!guard_begin(&guard, cli->options->program, ttl_s)) {
         (void)fprintf(stderr, "trilith: lock: no process can be started: %s\n", strerror(errno));
         return TRILITH_ERROR;
     }

@@ -136,7 +136,7 @@ static bool read_program(struct reader *reader)
     program[0] = name;
     program[1] = option;
     program[2] = read_string(reader, WORD_REST);
-    reader->line->cli.options->lock_command = program;
+    reader->line->cli.options->program = program;
     return program[2] != NULL;
 }
 

@@ -1,0 +1,40 @@
+/* prefix.h - a prefix that holds configuration: its form, its marker, and one state of its keys.
+ *
+ * Role:       sync, versions rollback, mirror and exec treat a prefix as a directory. Each sync
+ *             rewrites the prefix's marker key, so that two syncs conflict even if they change
+ *             different keys. Markers are not part of the configuration, at any depth.
+ * Thread:     one.
+ */
+
+#ifndef TRILITH_PREFIX_H
+#define TRILITH_PREFIX_H
+
+#include "../common/cli.h"
+#include "trilith/base/buf.h"
+
+#define PREFIX_MARKER ".trilith-sync" /* the last part of a marker's key */
+
+/* A key of a prefix. Its bytes are borrowed until the visitor returns. */
+struct prefix_item {
+    struct bytes name; /* the key without the prefix */
+    struct bytes value;
+    const char *content_type; /* NULL if the value has none */
+    uint64_t revision;
+    bool is_expiring; /* true if the key has a TTL or a lease */
+};
+
+/* Returns false to end the read, after it has printed an error. */
+typedef bool prefix_visitor(void *context, const struct prefix_item *item);
+
+/* Checks that a prefix is not empty, and ends with a slash. Returns false after it has printed an
+ * error. */
+bool prefix_check(const char *prefix);
+
+/* Returns whether a name is that of the prefix's marker, or of the marker of a longer prefix. */
+bool prefix_is_marker(struct bytes name);
+
+/* Visits the keys of one linearizable state in order, including the markers. Returns an exit code,
+ * and has printed the reason for a failure. */
+int prefix_read(const struct cli *cli, const char *prefix, prefix_visitor *visit, void *context);
+
+#endif

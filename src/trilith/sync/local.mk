@@ -1,0 +1,1 @@
+libcli_a_SOURCES += src/trilith/sync/sync.c src/trilith/sync/rollback.c

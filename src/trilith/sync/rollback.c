@@ -1,0 +1,5 @@
+#include "../common/cli.h"
+int cli_versions_rollback(struct cli *cli)
+{
+    return cli->args_count;
+}
