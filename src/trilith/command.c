@@ -640,11 +640,12 @@ static void parse_by_verb(struct cli_command *command)
     const struct verb *verb = command->verb;
 
     /* For a watch, --since is a position instead, which only a node can check. */
-    const struct value since = {command, "since", options->watch.since};
+    const struct value since = {
+        .command = command, .option = "since", .text = options->watch.since};
     if (since.text != NULL && verb->run != cli_watch)
         options->archive.since_ms = parse_since_ms(since);
 
-    const struct value mode = {command, "mode", command->mode};
+    const struct value mode = {.command = command, .option = "mode", .text = command->mode};
     if (mode.text != NULL && verb->run == cli_mirror) {
         options->config.file_mode = parse_file_mode(&mode);
     } else if (mode.text != NULL) {
@@ -668,11 +669,7 @@ bool command_check(struct cli_command *command)
     const char *mistake = check_arguments(command->verb, command->cli);
     if (mistake != NULL) return refuse_with_usage(command, mistake);
 
-    /* For a watch, --since is a position instead, which only a node can check. */
-    const struct value since = {
-        .command = command, .option = "since", .text = command->options.watch.since};
-    if (since.text != NULL && command->verb->run != cli_watch)
-        command->options.archive.since_ms = parse_since_ms(since);
+    parse_by_verb(command);
     if (command->error[0] != '\0') return false;
     const struct cli_archive *archive = &command->options.archive;
     if (archive->until_ms != 0 && archive->since_ms > archive->until_ms)
