@@ -37,4 +37,10 @@ bool prefix_is_marker(struct bytes name);
  * and has printed the reason for a failure. */
 int prefix_read(const struct cli *cli, const char *prefix, prefix_visitor *visit, void *context);
 
+/* Does the same as prefix_read(), but leaves a failure to the caller, as pages_try_visit() does.
+ * After a success, the response has the position of the state. */
+enum trilith_status prefix_try_read(const struct cli *cli, const char *prefix,
+                                    prefix_visitor *visit, void *context,
+                                    struct trilith_response *out_response);
+
 #endif

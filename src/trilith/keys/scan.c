@@ -1,5 +1,4 @@
-/* scan.c - the scan verb: requests pages one after the other, up to the end of the range or the
- * limit. */
+/* scan.c - the scan verb: prints the keys of a range, or their number. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -8,8 +7,13 @@
 
 #include "../common/cli.h"
 #include "../literal/literal.h"
+#include "pages.h"
 
-#define PAGE_ROWS_MAX 1000u
+struct listing {
+    const struct cli *cli;
+    struct cli_table *table;
+    uint64_t rows_count;
+};
 
 /* Prints the rows added since the last call. Later rows get columns that are at least as wide. */
 static void print_rows(struct cli_table *table)
@@ -127,81 +131,58 @@ static void print_literals(const json_t *items)
     }
 }
 
-/* Prints the items of a page, and returns the exit code. */
-static int print_items(const struct cli *cli, struct cli_table *table, const json_t *items)
+/* Counts the items of a page, and prints them unless only their number is wanted. */
+static bool print_page(void *context, const json_t *page)
 {
+    struct listing *listing = context;
+    const struct cli *cli = listing->cli;
+    listing->rows_count += cli_json_number(page, "count");
+    if (cli->options->ls.count) return true;
+
+    const json_t *items = json_object_get(page, "items");
     switch (cli->format) {
     case CLI_FORMAT_TABLE:
-        add_rows(table, items, cli->options->scan.keys_only);
+        add_rows(listing->table, items, cli->options->scan.keys_only);
         break;
     case CLI_FORMAT_JSON:
         print_json(items);
         break;
     case CLI_FORMAT_RAW:
-        return print_raw(items) ? TRILITH_OK : TRILITH_ERROR;
+        return print_raw(items);
     case CLI_FORMAT_LITERAL:
         print_literals(items);
         break;
     }
-    return TRILITH_OK;
-}
-
-static uint32_t page_limit(const struct cli *cli, uint64_t rows_count)
-{
-    uint64_t left = cli->options->limit == 0 ? PAGE_ROWS_MAX : cli->options->limit - rows_count;
-    return left < PAGE_ROWS_MAX ? (uint32_t)left : PAGE_ROWS_MAX;
+    return true;
 }
 
 int cli_scan(struct cli *cli)
 {
-    struct trilith_scan_options options = cli->options->scan;
-    options.consistency = cli->options->consistency;
-    options.count_only = cli->options->ls.count;
-    if (cli->args_count > 0) {
-        options.prefix = cli->args[0];
-        options.prefix_bytes = strlen(cli->args[0]);
-    }
-
     static struct cli_table table;
     static const char *const heads[] = {"KEY", "REVISION", "VERSION", "VALUE"};
-    cli_table_begin(&table, heads, options.keys_only ? 3 : 4);
+    cli_table_begin(&table, heads, cli->options->scan.keys_only ? 3 : 4);
 
-    char position[TRILITH_POSITION_BYTES];
-    struct cli_bytes next = {.data = NULL};
-    uint64_t rows_count = 0;
-    int code = TRILITH_OK;
-    do {
-        if (!cli->options->ls.count) options.limit = page_limit(cli, rows_count);
-        options.after = next.data;
-        options.after_bytes = next.count;
-        struct trilith_response response;
-        enum trilith_status status = trilith_list(cli->client, &options, cli->options->ls.delimiter,
-                                                  cli->options->ls.delimiter_bytes, &response);
-        cli_stay_at_position(&options, &response, position);
-        cli_explain_scan(cli, &response);
-        json_t *page = cli_take_page(&response, status, "scan", &code);
-        free(next.data);
-        if (page == NULL) {
-            next.data = NULL;
-            break;
-        }
-
-        if (!cli->options->ls.count) {
-            code = print_items(cli, &table, json_object_get(page, "items"));
-        }
-        rows_count += (uint64_t)json_integer_value(json_object_get(page, "count"));
-        next = cli_decode(page, "next", "next_encoding");
-        json_decref(page);
-    } while (code == TRILITH_OK && next.data != NULL &&
-             (cli->options->limit == 0 || rows_count < cli->options->limit));
-    free(next.data);
+    struct listing listing = {.cli = cli, .table = &table};
+    struct pages_scan scan = {.options = cli->options->scan,
+                              .delimiter = cli->options->ls.delimiter,
+                              .delimiter_bytes = cli->options->ls.delimiter_bytes,
+                              .limit = cli->options->limit,
+                              .visit = print_page,
+                              .context = &listing};
+    scan.options.consistency = cli->options->consistency;
+    scan.options.count_only = cli->options->ls.count;
+    if (cli->args_count > 0) {
+        scan.options.prefix = cli->args[0];
+        scan.options.prefix_bytes = strlen(cli->args[0]);
+    }
+    int code = pages_visit(cli, &scan, "scan");
 
     bool has_table = !cli->options->ls.count && cli->format == CLI_FORMAT_TABLE;
-    if (has_table && (code == TRILITH_OK || rows_count > 0)) print_rows(&table);
+    if (has_table && (code == TRILITH_OK || listing.rows_count > 0)) print_rows(&table);
     /* A partial count would look like the total, so it is not printed after an error. */
     if (cli->options->ls.count && code == TRILITH_OK) {
         (void)printf(cli->format == CLI_FORMAT_JSON ? "{\"count\":%llu}\n" : "%llu\n",
-                     (unsigned long long)rows_count);
+                     (unsigned long long)listing.rows_count);
     }
     return code;
 }
