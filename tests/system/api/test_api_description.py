@@ -90,6 +90,7 @@ STATUSES_NOT_TRIED = (
         "429",
         "thousands of requests would have to wait at the node at this moment",
         "get /v1/kv/{key}, head /v1/kv/{key}, get /v1/kv, get /v1/watch, post /v1/checkpoints, "
+        "get /v1/leases, "
         "get /v1/leases/{lease}, get /keys/{key}, get /key-value-store/{key}, get /kvs, "
         "get /kvs/get_number_of_keys, put /kvs/view_update, "
         "get /key-value-store-shard/shard-id-key-count/{id}, put /key-value-store-view, "
@@ -258,6 +259,10 @@ def operations(cluster, secured, isolated):
         ask(415, "/v1/kv/stone", Content_Encoding="gzip"),
     ]
 
+    def list_own_lease():
+        own = secured.request("POST", "/v1/leases?ttl=1000&tag=a").json()["lease"]
+        return ask(200, f"/v1/leases?after={int(own) - 1}", at=secured)
+
     def use_lease(path):
         return [
             ask(400, path + "?all=1"),
@@ -388,6 +393,13 @@ def operations(cluster, secured, isolated):
             ask(415, "/v1/leases?ttl=1", Content_Encoding="gzip"),
             ask(201, "/v1/leases?ttl=1&tag=a", at=sharded),
             *failing("/v1/leases?ttl=1"),
+        ],
+        "get /v1/leases": [
+            ask(200, "/v1/leases?after=1"),
+            ask(200, "/v1/leases", at=sharded),
+            list_own_lease,
+            ask(400, "/v1/leases?after=a"),
+            ask(503, "/v1/leases", at=unformed),
         ],
         "get /v1/leases/{lease}": [
             ask(200, f"/v1/leases/{lease}?after=a"),

@@ -69,7 +69,7 @@ Test(http_scan, keys_only_leaves_values_out)
 {
     set_keys(1);
     cr_assert_str_eq(body_of(get("/v1/kv?keys_only=1")),
-                     "{\"items\":[{\"key\":\"a\",\"revision\":100,\"version\":1}],"
+                     "{\"items\":[{\"key\":\"a\",\"bytes\":0,\"revision\":100,\"version\":1}],"
                      "\"next\":null,\"count\":1}\n");
     cr_assert(fake.seen_page.has_no_values);
 }

@@ -310,7 +310,7 @@ Test(http_shards, a_page_is_merged_of_all_tablets)
     cr_assert_str_eq(header(response, "Trilith-Revision"), "0", "it is of no single tablet");
     cr_assert_eq(fake.fetches_count, TABLETS_COUNT);
     cr_assert_str_eq(body_of(get("/v1/kv?start=c&keys_only=1")),
-                     "{\"items\":[{\"key\":\"c\",\"revision\":13,\"version\":1}],"
+                     "{\"items\":[{\"key\":\"c\",\"bytes\":1,\"revision\":13,\"version\":1}],"
                      "\"next\":null,\"count\":1}\n");
     cr_assert_str_eq(body_of(get("/v1/kv?prefix=d")), "{\"items\":[],\"next\":null,\"count\":0}\n");
     cr_assert_eq(fake.reads_count, 0);

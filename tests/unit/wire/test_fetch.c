@@ -187,6 +187,30 @@ Test(fetch_reply, a_page_of_a_lease_is_checked)
     cr_assert_not(accepts_lease_page(1, "", false));
 }
 
+static bool serves_leases(struct bytes listed, bool is_last)
+{
+    struct buf *rows = buf_create(FETCH_ROW_HEAD_BYTES + listed.count);
+    if (listed.count > 0) fetch_row_write(rows, listed, bytes_make(NULL, 0));
+    const struct fetch_result result = {
+        .rows = buf_bytes(rows), .rows_count = listed.count > 0, .is_last = is_last};
+    bool is_served = fetch_is_served(&(struct fetch){.kind = FETCH_LEASES}, &result);
+    buf_release(rows);
+    return is_served;
+}
+
+Test(fetch_reply, a_list_of_leases_is_checked)
+{
+    struct buf *listed = buf_create(LISTED_LEASE_BYTES_MAX);
+    write_u64(listed, 9);
+    lease_page_begin(listed, &(struct lease){.ttl_s = 5, .owner = bytes_of("ann")}, 0);
+    for (size_t count = 0; count <= listed->count; count++) {
+        bool is_whole = count == sizeof(uint64_t) || count == listed->count;
+        cr_assert_eq(serves_leases(bytes_make(listed->data, count), false), is_whole, "%zu", count);
+    }
+    cr_assert(serves_leases(bytes_make(NULL, 0), true));
+    buf_release(listed);
+}
+
 Test(fetch_reply, is_the_documented_one_and_read_back)
 {
     struct buf *frame = sample_fetch_reply();
