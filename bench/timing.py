@@ -59,7 +59,7 @@ def measure(test, command, path):
         print(f"{test}: skipped: {reason}", flush=True)
     if done.returncode == 0:
         return None
-    print(done.stdout[-4000:])
+    print(done.stdout)
     return f"{command} ended with {done.returncode}"
 
 

@@ -175,12 +175,10 @@ def resets(stop, ports):
     for i in range(1 << 30):
         if stop.is_set():
             return
-        with connect(ports[i % len(ports)]) as s:
+        # Connecting fails too when the node's listen queue is full.
+        with contextlib.suppress(OSError), connect(ports[i % len(ports)]) as s:
             s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            try:
-                s.sendall(text)
-            except OSError:
-                pass
+            s.sendall(text)
 
 
 PUT = "PUT /v1/kv/smuggled HTTP/1.1\r\n"
