@@ -289,7 +289,8 @@ static void set_stop(const struct value *value)
     }
 }
 
-/* Stores --count, as a flag or as a number of versions. A single version would only be the present value. */
+/* Stores --count, as a flag or as a number of versions. A single version would only be the present
+ * value. */
 static void set_count(const struct value *value)
 {
     struct cli_options *options = &value->command->options;
