@@ -384,6 +384,22 @@ void import_input_init(struct import_input *input, FILE *in, FILE *copy)
     if (input->format == IMPORT_CONSUL) (void)enter_array(input); /* The bracket was detected. */
 }
 
+bool import_input_choose(struct import_input *input, const char *path, const char *format,
+                         char out_reason[IMPORT_REASON_BYTES])
+{
+    static const char *const names[] = {
+        [IMPORT_LINES] = "export", [IMPORT_ETCD] = "etcd", [IMPORT_CONSUL] = "consul"};
+    (void)path;
+    if (format == NULL) return true;
+    for (size_t i = 0; i < TL_COUNT_OF(names); i++) {
+        if (strcmp(format, names[i]) != 0) continue;
+        input->format = (enum import_format)i;
+        return true;
+    }
+    (void)snprintf(out_reason, IMPORT_REASON_BYTES, "--format is export, etcd or consul");
+    return false;
+}
+
 void import_input_deinit(struct import_input *input)
 {
     strbuf_clear(&input->item);

@@ -55,6 +55,10 @@ enum import_step {
 
 /* `copy` may be NULL. The caller checks it for write errors. */
 void import_input_init(struct import_input *input, FILE *in, FILE *copy);
+/* Chooses the format before the first row is read. `path` is the name of the file, and `format` is
+ * the text of --format, or NULL. Returns false, with a reason, if no format has that name. */
+bool import_input_choose(struct import_input *input, const char *path, const char *format,
+                         char out_reason[IMPORT_REASON_BYTES]);
 void import_input_deinit(struct import_input *input);
 
 /* Reads the next row. After a refusal or a failure, out_reason says what is wrong. */
