@@ -40,31 +40,6 @@ static int export_keys(struct export_file *file, const struct past_state *state)
     return code;
 }
 
-/* Checks that every key is known or may be left out. Returns an exit code. */
-static int check_keys(const struct past_state *state)
-{
-    const uint32_t expiring = PAST_BIT(PAST_EXPIRING);
-    const uint32_t lost = PAST_BIT(PAST_PURGED) | PAST_BIT(PAST_DISPLACED) | PAST_BIT(PAST_UNDATED);
-    const struct cli_options *options = state->cli->options;
-    uint32_t skipped = (options->versions.skips_expiring ? expiring : 0) |
-                       (options->versions.skips_lost ? lost : 0);
-    int code = past_state_check(state, skipped);
-
-    uint32_t found = 0;
-    for (uint32_t i = 0; i < state->keys_count; i++)
-        found |= PAST_BIT(state->keys[i].choice.verdict);
-    if ((found & ~skipped & expiring) != 0) {
-        (void)fputs("trilith: hint: --skip-expiring leaves out the keys with a TTL or a lease\n",
-                    stderr);
-    }
-    if ((found & ~skipped & lost) != 0) {
-        (void)fputs("trilith: hint: --skip-lost leaves out the keys whose past value is purged, "
-                    "displaced or undated\n",
-                    stderr);
-    }
-    return code;
-}
-
 int export_versions(const struct cli *cli, const char *path)
 {
     struct export_file file = {.format = cli->format, .tablets_count = 1};
@@ -73,7 +48,7 @@ int export_versions(const struct cli *cli, const char *path)
     const struct trilith_range range = cli_range(cli);
     struct past_state state;
     int code = past_state_read(cli, &range, past_point_of_options(cli->options), &state);
-    if (code == TRILITH_OK) code = check_keys(&state);
+    if (code == TRILITH_OK) code = past_state_check(&state);
     if (code == TRILITH_OK) code = export_keys(&file, &state);
     if (code == TRILITH_OK) code = past_state_confirm(&state);
     past_state_clear(&state);

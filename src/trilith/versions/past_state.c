@@ -12,6 +12,7 @@
 
 #include "../common/report.h"
 #include "../common/retry.h"
+#include "../keys/prefix.h"
 #include "indexes.h"
 #include "rules.h"
 #include "trilith/base/alloc.h"
@@ -122,6 +123,9 @@ struct reading {
 
 static void reading_add(void *context, const struct trilith_version_index *index)
 {
+    /* Each sync rewrites its marker, whose versions are thus displaced long before any other. */
+    if (prefix_is_marker(bytes_make(index->key, index->key_bytes))) return;
+
     struct reading *reading = context;
     const struct past_choice choice = past_select_key(&reading->select, index);
     if (choice.verdict == PAST_ABSENT) return;
@@ -222,12 +226,27 @@ static bool report_keys(const struct past_state *state, enum past_verdict verdic
     return true;
 }
 
-int past_state_check(const struct past_state *state, uint32_t skipped)
+int past_state_check(const struct past_state *state)
 {
+    const struct cli_options *options = state->cli->options;
+    bool skips_expiring = options->versions.skips_expiring;
+    bool skips_lost = options->versions.skips_lost;
+    bool has_expiring = report_keys(state, PAST_EXPIRING, skips_expiring);
+    bool has_lost = false;
+    for (enum past_verdict verdict = PAST_PURGED; verdict <= PAST_UNDATED; verdict++)
+        has_lost |= report_keys(state, verdict, skips_lost);
+
     int code = TRILITH_OK;
-    for (enum past_verdict verdict = PAST_EXPIRING; verdict <= PAST_UNDATED; verdict++) {
-        bool is_skipped = (skipped & PAST_BIT(verdict)) != 0;
-        if (report_keys(state, verdict, is_skipped) && !is_skipped) code = TRILITH_ERROR;
+    if (has_expiring && !skips_expiring) {
+        (void)fputs("trilith: hint: --skip-expiring leaves out the keys with a TTL or a lease\n",
+                    stderr);
+        code = TRILITH_ERROR;
+    }
+    if (has_lost && !skips_lost) {
+        (void)fputs("trilith: hint: --skip-lost leaves out the keys whose past value is purged, "
+                    "displaced or undated\n",
+                    stderr);
+        code = TRILITH_ERROR;
     }
     return code;
 }

@@ -14,8 +14,6 @@
 #include "past_select.h"
 #include "trilith/base/buf.h"
 
-#define PAST_BIT(verdict) (1u << (verdict))
-
 struct past_key {
     uint8_t *key; /* owned by the state */
     size_t key_bytes;
@@ -26,7 +24,8 @@ struct past_state {
     const struct cli *cli;
     struct trilith_range range; /* borrowed; one rule must cover its prefix */
     struct past_point point;
-    /* The keys in order, without those that were absent. No verdict is PAST_CREATED_LATER. */
+    /* The keys in order, without the markers of syncs and the keys that were absent. No verdict is
+     * PAST_CREATED_LATER. */
     struct past_key *keys;
     uint32_t keys_count;
 };
@@ -40,9 +39,9 @@ int past_state_read(const struct cli *cli, const struct trilith_range *range,
                     struct past_point point, struct past_state *out_state);
 void past_state_clear(struct past_state *state);
 
-/* Fails, and names the keys, if any has a verdict other than PAST_PRESENT and those in the set
- * `skipped`. Skipped keys are named in a warning. */
-int past_state_check(const struct past_state *state, uint32_t skipped);
+/* Fails, and names the keys, if any has a verdict other than PAST_PRESENT and those that
+ * --skip-expiring and --skip-lost allow. Skipped keys are named in a warning. */
+int past_state_check(const struct past_state *state);
 
 /* Reads the value and the content type of a present key. The caller always clears the response. */
 int past_state_read_value(const struct past_state *state, const struct past_key *key,

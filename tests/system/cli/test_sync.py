@@ -1,0 +1,385 @@
+"""Tests `trilith sync`, with and without shards."""
+
+import json
+import os
+import random
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from lib.cluster import Cluster, program, run_trilith
+from lib.command_line import offline
+from lib.secured import add_token, replace
+from lib.synced_prefix import MARKER, Prefix, first_json, intercepted, write_tree
+from lib.terminal import Terminal
+
+MIB = 1024 * 1024
+
+
+@pytest.fixture(scope="module", params=[[], ["--shards", "1"]], ids=["unsharded", "sharded"])
+def cluster(request):
+    with Cluster(1, request.param) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def keys(cluster, request):
+    return Prefix(cluster, request.node.originalname + "/")
+
+
+def test_only_the_difference_is_shown_and_written(keys, tmp_path):
+    files = {"same": "1", "a.b": "secret\r\n", "a/b": "", "a0": b"\xff\0", "bom": "\ufeffx"}
+    keys.put("same", "1")
+    keys.put("a.b", "old secret")
+    keys.put("gone/x", "12345")
+    keys.node.put(keys.text[:-1] + "2/other", "stays")
+    write_tree(tmp_path, files)
+    before = keys.revisions()
+
+    assert keys.sync(4, "", tmp_path, "--dry-run").splitlines() == [
+        f"change  {keys / 'a.b'} (10 -> 8 bytes)",
+        f"add     {keys / 'a/b'} (0 bytes)",
+        f"add     {keys / 'a0'} (2 bytes)",
+        f"add     {keys / 'bom'} (4 bytes)",
+        f"delete  {keys / 'gone/x'} (5 bytes)",
+        "3 to add, 1 to change, 1 to delete, 1 unchanged.",
+    ]
+    keys.sync(2, "--yes writes the changes", tmp_path)
+    assert keys.revisions() == before
+
+    assert "secret" not in keys.sync(0, "Wrote 5 changes in 1 transaction.", tmp_path, "--yes")
+    assert keys.values() == files
+    assert keys.node.get(keys.text[:-1] + "2/other").body == b"stays"
+    after = keys.revisions()
+    assert after["same"] == before["same"] and MARKER in after
+    assert keys.is_sharded or len(set(after.values())) == 2
+
+    with intercepted(keys.node) as proxy:
+        for words in ([], ["--yes"], ["--dry-run"]):
+            keys.sync(0, "Nothing differs: 5 unchanged.", tmp_path, *words, via=proxy)
+    assert proxy.writes_count == 0
+
+
+def test_json_has_values_only_with_diff(keys, tmp_path):
+    keys.put("a", "old")
+    keys.put("b", "x")
+    write_tree(tmp_path, {"a": b"\xff"})
+    change = {"action": "change", "key": keys / "a", "old_bytes": 3, "bytes": 1}
+    deletion = {"action": "delete", "key": keys / "b", "old_bytes": 1}
+    counts = {"transactions": 1, "add": 0, "change": 1, "delete": 1, "unchanged": 0, "skipped": 0}
+
+    result = json.loads(keys.sync(4, "", tmp_path, "--dry-run", "-o", "json"))
+    assert result == {"written": False, **counts, "changes": [change, deletion]}
+
+    change |= {"old_value": "old", "value": "/w==", "encoding": "base64"}
+    deletion |= {"old_value": "x"}
+    result = json.loads(keys.sync(0, "", tmp_path, "--yes", "--diff", "-o", "json"))
+    assert result == {"written": True, **counts, "changes": [change, deletion]}
+
+
+def test_diff_shows_the_changed_lines_as_plain_text(keys, tmp_path):
+    for name, value in {"a": "1\n2\n3\n4\n", "b": "x", "c": "text", "d": "1\n1\n"}.items():
+        keys.put(name, value)
+    files = {"a": "1\n\x1b[2J\n\t5\n4\n", "b": "x\n", "c": b"\0", "d": "1\n", "e\x1b\n": "new"}
+    output = keys.sync(4, "", write_tree(tmp_path, files), "--dry-run", "--diff")
+    assert output.replace(keys.text, "").splitlines()[:-1] == [
+        *("change  a (8 -> 12 bytes)", "    @ line 2", "    -2", "    -3", "    +.[2J", "    +\t5"),
+        *("change  b (1 -> 2 bytes)", "    -x", "    +x", "    (the final newline is added)"),
+        *("change  c (4 -> 1 byte)", "    (not text; -o json shows the values)"),
+        *("change  d (4 -> 2 bytes)", "    @ line 2", "    -1"),
+        *("add     $'e\\033\\012' (3 bytes)", "    +new"),
+    ]
+
+
+def test_terminal_is_asked(keys, tmp_path):
+    words = ("-e", keys.node.address, "sync", str(write_tree(tmp_path, {"a": "1"})), keys.text)
+    for reply, code, output in (("n", 1, "table"), ("", 1, "json"), ("y", 0, "table")):
+        terminal = Terminal("", *words, "-o", output)
+        terminal.expect(f"add     {keys / 'a'}")
+        terminal.expect(rf"Write 1 change to {keys.text} in the cluster at .*\? \[y/N\] ")
+        terminal.type(reply + "\n")
+        assert terminal.wait() == code
+        assert keys.values() == ({} if code else {"a": "1"})
+
+
+def test_wrong_arguments_are_refused(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    write_tree(tmp_path / "config", {"a": "1"})
+    for words, code, text in (
+        (["config", ""], 2, "empty"),
+        (["config", "cfg"], 2, "must end with a slash"),
+        (["config", "cfg/", "--format", "env"], 2, "is a directory"),
+        (["config/a", "cfg/", "--format", "toml"], 2, "--format"),
+        (["absent", "cfg/"], 1, "absent: No such file"),
+    ):
+        assert text in offline("sync", *words, "--yes", code=code), words
+
+
+@pytest.mark.parametrize(
+    ("make", "text"),
+    [
+        (lambda path: path.symlink_to("../../config2/secret"), "leaves the directory"),
+        (lambda path: path.symlink_to("../.."), "leaves the directory"),
+        (lambda path: path.symlink_to("../.git/config"), "leads into .git"),
+        (lambda path: path.symlink_to(".."), "forms a loop"),
+        (lambda path: path.symlink_to("x"), "cannot be followed"),
+        (lambda path: path.symlink_to("absent"), "cannot be followed"),
+        (os.mkfifo, "is a pipe"),
+        (lambda path: path.with_name(MARKER).touch(), "the name of the marker"),
+        (lambda path: path.write_bytes(bytes(2 * MIB + 65536)), "larger than 2 MiB"),
+    ],
+)
+def test_unsafe_directory_is_refused(tmp_path, make, text):
+    write_tree(tmp_path, {"config/sub/a": "1", "config/.git/config": "", "config2/secret": ""})
+    make(tmp_path / "config/sub/x")
+    message = offline("sync", str(tmp_path / "config"), "cfg/", "--yes", code=1)
+    assert text in message and "config/sub/" in message
+
+
+def test_git_is_left_out_and_inner_links_are_followed(keys, tmp_path):
+    root = write_tree(tmp_path / "v1", {".git/HEAD": "", "sub/.git": "", "sub/.gitignore": "1"})
+    (root / "file").symlink_to(root / "sub/.gitignore")
+    (root / "folder").symlink_to("sub")
+    (tmp_path / "current").symlink_to("v1")
+    output = keys.sync(0, f"leaving out {root}/.git\n", tmp_path / "current", "--yes")
+    assert f"leaving out {root}/sub/.git\n" in output
+    assert keys.values() == {"file": "1", "folder/.gitignore": "1", "sub/.gitignore": "1"}
+    keys.sync(1, "never uploaded", root / ".git", "--yes")
+
+
+def test_file_name_may_be_any_bytes(keys, tmp_path):
+    write_tree(tmp_path, {os.fsdecode(b"\xff"): "1"})
+    keys.sync(0, "\\377", tmp_path, "--yes")
+    assert keys.get("").status == 404 and keys.node.get(keys / "%FF").body == b"1"
+    keys.sync(0, "Nothing differs", tmp_path)
+
+
+def test_empty_source_deletes_only_on_request(keys, tmp_path):
+    keys.put("a", "1")
+    write_tree(tmp_path, {".git/HEAD": ""})
+    (tmp_path / "folder").mkdir()
+    keys.sync(1, "--allow-empty", tmp_path, "--yes")
+    keys.sync(1, "", "-", "--yes", input=b"")
+    keys.sync(1, "--allow-empty", "-", "--yes", input=b'{"keys":0}\n')
+    assert keys.values() == {"a": "1"}
+    keys.sync(0, "1 to delete", tmp_path, "--yes", "--allow-empty")
+    assert keys.values() == {}
+
+
+def test_unreadable_part_is_never_deleted(keys, tmp_path):
+    files = {"a": "1", "sub/b": "2"}
+    keys.sync(0, "", write_tree(tmp_path, files), "--yes")
+    # Root would read every file.
+    user = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
+    for name, mode in (("a", 0), ("sub", 0), ("sub", 0o444)):
+        (tmp_path / name).chmod(mode)
+        words = (program("trilith"), "-e", keys.node.address, "sync", tmp_path, keys.text, "--yes")
+        done = subprocess.run([*user, *words], capture_output=True, text=True, check=False)
+        (tmp_path / name).chmod(0o755)
+        assert done.returncode == 1 and "Permission denied" in done.stderr, done
+        assert f"{tmp_path}/{name}" in done.stderr and keys.values() == files
+
+
+def test_locks_are_refused_or_left_alone(keys, tmp_path):
+    lease = keys.run(0, "", "lease", "grant", "--ttl", 600, "--tag", "t").strip()
+    keys.put("{t}leased", "1", f"?lease={lease}")
+    keys.put("timed", "2", "?ttl=600")
+    before = keys.revisions()
+    write_tree(tmp_path, {"a": "1", "timed": "new"})
+
+    output = keys.sync(1, "--skip-expiring", tmp_path, "--yes")
+    assert keys / "timed" in output and keys / "{t}leased" in output
+    assert keys.revisions() == before
+    keys.sync(0, "0 unchanged, 2 skipped", tmp_path, "--yes", "--skip-expiring")
+    assert keys.values() == {"a": "1", "timed": "2", "{t}leased": "1"}
+    assert keys.revisions().items() > before.items()
+
+
+def export_of(*rows, **end):
+    return "".join(json.dumps(row) + "\n" for row in (*rows, {"keys": len(rows), **end})).encode()
+
+
+def test_own_export_keeps_its_keys(keys, tmp_path):
+    keys.sync(0, "", write_tree(tmp_path / "files", {"a": "1", "b": b"\xff"}), "--yes")
+    keys.run(0, "", "export", "--prefix", keys.text, tmp_path / "export")
+    keys.put("a", "2")
+    keys.put("c", "3")
+    keys.sync(0, "already have the prefix", tmp_path / "export", "--yes")
+    assert keys.values() == {"a": "1", "b": b"\xff"}
+
+
+def test_doubtful_file_is_refused(keys):
+    keys.put("a", "old")
+    a, b = {"key": "a", "value": "1"}, {"key": "b", "value": "2"}
+    for text, data in (
+        ("more than once", export_of(a, b, a)),
+        ("with and without the prefix", export_of(a, b | {"key": keys / "b"})),
+        ("--skip-expiring", export_of(a | {"ttl": 5}, b)),
+        ("longer than 4096", export_of(a | {"key": "x" * 4090})),
+        ("line 2: the key is longer", export_of(a, b | {"key": "x" * 5000})),
+        ("type/subtype", export_of(a | {"content_type": "json"})),
+        ("lacks tablets", export_of(a, missing_tablets=[3])),
+        ("standard input", export_of(a, b)[:-20]),
+        ("--keys-only", b'{"header":{},"kvs":[{"key":"YQ=="}],"count":1}'),
+    ):
+        keys.sync(1, text, "-", "--yes", input=data)
+    keys.sync(2, "no terminal", "-", input=export_of(a, b))
+    assert keys.values() == {"a": "old"}
+
+    keys.sync(0, "1 skipped", "-", "--yes", "--skip-expiring", input=export_of(a | {"ttl": 5}, b))
+    assert keys.values() == {"a": "old", "b": "2"}
+
+
+def test_content_type_stays_unless_the_source_has_another(keys, tmp_path):
+    keys.put("a", "1", content_type="application/json")
+    keys.sync(0, "Nothing differs", write_tree(tmp_path, {"a": "1"}))
+    keys.sync(1, "not valid JSON", write_tree(tmp_path, {"a": "{"}), "--dry-run")
+    keys.sync(0, "", write_tree(tmp_path, {"a": "2"}), "--yes")
+    assert keys.get("a").headers["Content-Type"] == "application/json"
+
+    kind = 'text/plain; charset="utf-8"'
+    row = {"key": "a", "value": "2", "content_type": kind}
+    keys.sync(0, f"now {kind}", "-", "--yes", input=export_of(row))
+    assert keys.get("a").headers["Content-Type"] == kind
+
+
+@pytest.mark.parametrize("tag", ["", "{tag}"])
+def test_500_changed_files_take_one_transaction(keys, tmp_path, tag):
+    keys.text = tag + keys.text
+    for letter in "ab":
+        files = {f"service{i}/conf/app.yml": letter * 4000 for i in range(500)}
+        keys.sync(0, "500 changes in 1 transaction", write_tree(tmp_path, files), "--yes")
+    assert keys.values() == files
+
+
+def test_large_change_needs_steps(keys, tmp_path):
+    files = {f"{i:04}": "1" for i in range(1023)}
+    keys.sync(4, "1023 to add", write_tree(tmp_path, files), "--dry-run")
+    files["last"] = "1"
+    for word in ("--yes", "--dry-run"):
+        keys.sync(1, "--in-steps", write_tree(tmp_path, files), word)
+    assert keys.rows() == {}
+    keys.sync(0, "1024 changes in 2 transactions", tmp_path, "--yes", "--in-steps")
+    assert keys.values() == files
+
+
+def test_largest_values_are_written_or_refused_by_name(keys, tmp_path):
+    write_tree(tmp_path, {"a": "1", "big": bytes(MIB)})
+    if keys.is_sharded:
+        output = keys.sync(1, 'big", with 1048576 bytes', tmp_path, "--yes")
+        assert "1 MiB in one tablet" in output and "--in-steps" in output
+        keys.text = "{tag}" + keys.text
+    keys.sync(0, "in 1 transaction", tmp_path, "--yes")
+    assert keys.get("big").body == bytes(MIB)
+
+    before = keys.revisions()
+    write_tree(tmp_path, {"b": "b" * MIB, "c": "c" * MIB, "d": "d" * (MIB + 1)})
+    keys.sync(1, "--in-steps", tmp_path, "--yes")
+    keys.sync(1, '/d", with 1048577 bytes', tmp_path, "--yes", "--in-steps")
+    assert keys.revisions() == before
+
+
+def test_concurrent_write_conflicts_only_on_a_changed_key(keys, tmp_path):
+    for name, code in (("added", 4), ("changed", 4), ("deleted", 4), ("same", 0)):
+        old = {"changed": "1", "deleted": "1", "same": "1"}
+        keys.sync(0, "", write_tree(tmp_path / "old", old), "--yes")
+        new = {"added": "2", "changed": "2", "same": "1"}
+        with intercepted(keys.node, lambda _, name=name: keys.put(name, "other")) as proxy:
+            text = "nothing was changed" if code else "Wrote"
+            keys.sync(code, text, write_tree(tmp_path / "new", new), "--yes", via=proxy)
+        assert keys.values() == (old if code else new) | {name: "other"}
+
+
+def overtake(loser, loser_source, winner, winner_source, *words, write=1):
+    """Runs the winner's sync just before a write of the loser's, and returns the loser's output."""
+
+    def before_write(number):
+        if number == write:
+            winner.sync(0, "Wrote", winner_source, "--yes", *words)
+
+    with intercepted(loser.node, before_write) as proxy:
+        return loser.sync(4, "meanwhile", loser_source, "--yes", *words, via=proxy)
+
+
+def test_syncs_of_different_keys_conflict(keys, tmp_path):
+    for i in range(2):  # The marker is absent in the first round.
+        ours, theirs = {f"ours{i}": "1"}, {f"theirs{i}": "1"}
+        present = keys.values()
+        sources = [write_tree(tmp_path / str(*new), present | new) for new in (ours, theirs)]
+        assert "nothing was changed" in overtake(keys, sources[0], keys, sources[1])
+        assert keys.values() == present | theirs
+
+
+@pytest.mark.parametrize("has_marker", [False, True])
+@pytest.mark.parametrize("winner", ["outer", "inner"])
+def test_syncs_of_nested_prefixes_conflict(keys, tmp_path, has_marker, winner):
+    outer = Prefix(keys.cluster, f"{winner}-{has_marker}-{keys.text}")
+    inner = Prefix(keys.cluster, outer / "web/")
+    if has_marker:
+        inner.sync(0, "", write_tree(tmp_path / "first", {"a": "0"}), "--yes")
+    outer.sync(0, "", write_tree(tmp_path / "outer", {"web/a": "0", "web/b": "0"}), "--yes")
+
+    outer_sync = (outer, write_tree(tmp_path / "outer", {"web/a": "outer"}))
+    inner_sync = (inner, write_tree(tmp_path / "inner", {"a": "0", "b": "inner"}))
+    overtake(*(inner_sync + outer_sync if winner == "outer" else outer_sync + inner_sync))
+    assert inner.values() == {"a": "0", "b": "0"} | {"a" if winner == "outer" else "b": winner}
+
+
+def test_syncs_of_neighboring_prefixes_do_not_conflict(keys, tmp_path):
+    left, right = (Prefix(keys.cluster, keys / name) for name in ("left/", "right/"))
+    write_tree(tmp_path, {"a": "1"})
+    with intercepted(keys.node, lambda _: right.sync(0, "", tmp_path, "--yes")) as proxy:
+        left.sync(0, "Wrote", tmp_path, "--yes", via=proxy)
+    assert keys.values() == {"left/a": "1", "right/a": "1"}
+
+
+def test_later_step_yields_to_another_sync(keys, tmp_path):
+    ours = write_tree(tmp_path / "ours", {f"{i:04}": "1" for i in range(1100)})
+    theirs = write_tree(tmp_path / "theirs", {"0000": "2"})
+    assert "only 1023 of 1100" in overtake(keys, ours, keys, theirs, "--in-steps", write=3)
+    assert keys.values() == {"0000": "2"}
+
+
+def test_simultaneous_syncs_leave_one_of_the_sources(keys, tmp_path):
+    def sync(source):
+        return run_trilith([keys.node], "sync", source, keys.text, "--yes").returncode
+
+    generator = random.Random(135)
+    with ThreadPoolExecutor(3) as pool:
+        for turn in range(8):
+            present = keys.values()
+            states = [present | {f"{i}/{generator.randrange(4)}": str(turn)} for i in range(3)]
+            sources = [write_tree(tmp_path / f"{turn}-{i}", states[i]) for i in range(3)]
+            codes = list(pool.map(sync, sources))
+            assert set(codes) <= {0, 4}
+            assert codes[states.index(keys.values())] == 0
+
+
+def test_lost_response_is_retried_once_or_reported(keys, tmp_path):
+    with intercepted(keys.node, is_lost=lambda number: number == 1) as proxy:
+        keys.sync(0, "Wrote 1 change", write_tree(tmp_path, {"a": "1"}), "--yes", via=proxy)
+    assert proxy.writes_count == 2 and keys.rows()["a"]["version"] == 1
+
+    write_tree(tmp_path, {"a": "2"})
+    with intercepted(keys.node, is_lost=lambda _: True) as proxy:
+        output = keys.sync(
+            6, "may or may not have been executed", tmp_path, "--yes", "--timeout=2s", via=proxy
+        )
+    assert "nothing was changed" not in output
+    keys.sync(0, "Nothing differs", tmp_path, "--yes")
+
+
+def test_token_needs_only_its_prefix(new_cluster, tmp_path):
+    cluster = new_cluster(1, secured=True)
+    keys = Prefix(cluster, "cfg/web/")
+    write_tree(tmp_path / "files", {"a": "a" * MIB, "b": "b" * MIB})
+    words = ("--ca", cluster.keys.ca_file, "--token-file", tmp_path / "token", "--in-steps")
+
+    replace(str(tmp_path / "token"), add_token(keys.node, "check", read=[keys.text]))
+    keys.sync(4, "2 to add", tmp_path / "files", *words, "--dry-run")
+    assert "nothing was changed" in keys.sync(1, "forbidden", tmp_path / "files", *words, "--yes")
+
+    replace(str(tmp_path / "token"), add_token(keys.node, "deploy", write=[keys.text]))
+    result = first_json(keys.sync(0, "", tmp_path / "files", *words, "--yes", "-o", "json"))
+    assert result["transactions"] == 2 and keys.values().keys() == {"a", "b"}
