@@ -3,7 +3,7 @@ steps and the conflicts, which both verbs share."""
 
 import re
 import time
-from datetime import datetime, timezone
+from datetime import datetime
 
 import pytest
 
@@ -54,8 +54,8 @@ def test_values_and_types_return_and_later_keys_go(keys):
     before = keys.revisions()
 
     output = rollback(keys, 4, "1 to add, 3 to change, 1 to delete", until, "--dry-run", "--diff")
-    shown = re.search(r"its state at (.*) UTC\.", output).group(1)
-    shown_s = datetime.fromisoformat(shown).replace(tzinfo=timezone.utc).timestamp()
+    shown = re.search(r"its state at (.*Z)\.", output).group(1)
+    shown_s = datetime.fromisoformat(shown).timestamp()
     assert f"--until=@{shown_s:.3f}" == until and "    -2\n    +1\n" in output
     rollback(keys, 2, "--yes", until)
     assert keys.revisions() == before
@@ -69,7 +69,18 @@ def test_values_and_types_return_and_later_keys_go(keys):
     assert keys.get("changed").headers["Content-Type"] == "application/octet-stream"
 
     result = first_json(rollback(keys, 0, "", until, "--yes", "-o", "json"))
-    assert (result["until"], result["written"]) == (f"{shown} UTC", False)
+    assert (result["until"], result["written"]) == (shown, False)
+
+
+def test_sync_is_undone_and_redone(keys, tmp_path):
+    states = [{f"{i}/app.yml": str(first) for i in range(first, first + 40)} for first in (0, 20)]
+    moments = []
+    for i, state in enumerate(states):
+        keys.sync(0, "", write_tree(tmp_path / str(i), state), "--yes")
+        moments.append(moment(keys))
+    for until, state in zip(moments, states, strict=True):
+        rollback(keys, 0, "20 to add, 20 to change, 20 to delete", until, "--yes")
+        assert keys.values() == state
 
 
 def test_displaced_markers_do_not_hide_a_state(keys, tmp_path):
@@ -166,6 +177,19 @@ def test_sync_in_between_is_a_conflict(keys, tmp_path):
     with intercepted(keys.node, lambda _: keys.sync(0, "", tmp_path, "--yes")) as proxy:
         rollback(keys, 4, "nothing was changed", until, "--yes", via=proxy)
     assert keys.values() == {"a": "2", "b": "2"}
+
+
+def test_token_needs_only_its_prefix(new_cluster, tmp_path):
+    cluster = new_cluster(1, secured=True)
+    keys = Prefix(cluster, "cfg/web/")
+    keep_versions(keys.node, "cfg/", 4)
+    points = [f"--until-revision={keys.put('a', '1')}", moment(keys)]
+    reader, writer = (keys.token_options(tmp_path, right) for right in ("read", "write"))
+    for point in points:
+        keys.put("a", "2")
+        rollback(keys, 4, "1 to change", point, *reader, "--dry-run")
+        rollback(keys, 0, "Wrote 1 change", point, *writer, "--yes")
+        assert keys.values() == {"a": "1"}
 
 
 def test_wrong_arguments_are_refused():

@@ -3,14 +3,15 @@
 import json
 import os
 import random
+import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
-from lib.cluster import Cluster, program, run_trilith
+from lib.cluster import Cluster, cpu_us, program, run_trilith
 from lib.command_line import offline
-from lib.secured import add_token, replace
 from lib.synced_prefix import MARKER, Prefix, first_json, intercepted, write_tree
 from lib.terminal import Terminal
 
@@ -337,7 +338,8 @@ def test_syncs_of_neighboring_prefixes_do_not_conflict(keys, tmp_path):
 def test_later_step_yields_to_another_sync(keys, tmp_path):
     ours = write_tree(tmp_path / "ours", {f"{i:04}": "1" for i in range(1100)})
     theirs = write_tree(tmp_path / "theirs", {"0000": "2"})
-    assert "only 1023 of 1100" in overtake(keys, ours, keys, theirs, "--in-steps", write=3)
+    # The first two requests are the trials of the steps.
+    assert "only 1023 of 1100" in overtake(keys, ours, keys, theirs, "--in-steps", write=4)
     assert keys.values() == {"0000": "2"}
 
 
@@ -356,11 +358,14 @@ def test_simultaneous_syncs_leave_one_of_the_sources(keys, tmp_path):
             assert codes[states.index(keys.values())] == 0
 
 
-def test_lost_response_is_retried_once_or_reported(keys, tmp_path):
+def test_lost_response_is_no_conflict(keys, tmp_path):
     with intercepted(keys.node, is_lost=lambda number: number == 1) as proxy:
         keys.sync(0, "Wrote 1 change", write_tree(tmp_path, {"a": "1"}), "--yes", via=proxy)
     assert proxy.writes_count == 2 and keys.rows()["a"]["version"] == 1
 
+
+@pytest.mark.tier(3)
+def test_unknown_outcome_is_reported(keys, tmp_path):
     write_tree(tmp_path, {"a": "2"})
     with intercepted(keys.node, is_lost=lambda _: True) as proxy:
         output = keys.sync(
@@ -373,13 +378,60 @@ def test_lost_response_is_retried_once_or_reported(keys, tmp_path):
 def test_token_needs_only_its_prefix(new_cluster, tmp_path):
     cluster = new_cluster(1, secured=True)
     keys = Prefix(cluster, "cfg/web/")
-    write_tree(tmp_path / "files", {"a": "a" * MIB, "b": "b" * MIB})
-    words = ("--ca", cluster.keys.ca_file, "--token-file", tmp_path / "token", "--in-steps")
+    files = write_tree(tmp_path / "files", {"a": "a" * MIB, "b": "b" * MIB})
+    reader, writer = (keys.token_options(tmp_path, right) for right in ("read", "write"))
 
-    replace(str(tmp_path / "token"), add_token(keys.node, "check", read=[keys.text]))
-    keys.sync(4, "2 to add", tmp_path / "files", *words, "--dry-run")
-    assert "nothing was changed" in keys.sync(1, "forbidden", tmp_path / "files", *words, "--yes")
-
-    replace(str(tmp_path / "token"), add_token(keys.node, "deploy", write=[keys.text]))
-    result = first_json(keys.sync(0, "", tmp_path / "files", *words, "--yes", "-o", "json"))
+    keys.sync(4, "2 to add", files, *reader, "--in-steps", "--dry-run")
+    assert "nothing was changed" in keys.sync(1, "forbidden", files, *reader, "--in-steps", "--yes")
+    result = first_json(keys.sync(0, "", files, *writer, "--in-steps", "--yes", "-o", "json"))
     assert result["transactions"] == 2 and keys.values().keys() == {"a", "b"}
+
+
+def measure_sync(keys, source):
+    """Returns the CPU seconds and the peak bytes of a sync, at the time of its only write."""
+    costs = []
+
+    def measure(_):
+        status = Path(f"/proc/{process.pid}/status").read_text()
+        peak_bytes = int(re.search(r"VmHWM:\s*(\d+)", status)[1]) * 1024
+        costs.append((cpu_us([process.pid]) / 1e6, peak_bytes))
+
+    with intercepted(keys.node, measure) as proxy:
+        words = (program("trilith"), "-e", proxy.address, "sync", source, keys.text, "--yes")
+        with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as process:
+            assert "Wrote 1 change" in process.stdout.read()
+    return costs[0]
+
+
+@pytest.mark.tier(3)
+def test_cost_of_one_change_grows_in_proportion(keys, tmp_path):
+    cpu_s, peak_bytes = {}, {}
+    for count in (100, 10_000, 100_000):
+        files = {f"{i // 100}/{i}.conf": f"{i:300}" for i in range(count)}
+        keys.sync(0, "", write_tree(tmp_path, files), "--yes", "--in-steps")
+        write_tree(tmp_path, {"0/0.conf": "changed"})
+        cpu_s[count], peak_bytes[count] = measure_sync(keys, tmp_path)
+        print(f"{count} files: {cpu_s[count]:.3f} s of CPU, {peak_bytes[count] / MIB:.1f} MiB")
+
+    assert cpu_s[100_000] < 20 * cpu_s[10_000]
+    assert peak_bytes[100_000] - peak_bytes[100] < 100_000 * 250  # less than the values take
+
+
+@pytest.mark.tier(3)
+def test_huge_source_is_refused(new_cluster, tmp_path):
+    keys = Prefix(new_cluster(1), "cfg/")
+    rows = export_of(*({"key": str(i), "value": ""} for i in range(1_000_001)))
+    keys.sync(1, "more than 1,000,000 keys", "-", "--yes", "--in-steps", input=rows)
+
+    large = write_tree(tmp_path / "large", {"0": bytes(MIB)})
+    for i in range(1, 1024):
+        (large / str(i)).symlink_to("0")
+    keys.sync(1, "more than 1 GiB differs", large, "--yes", "--in-steps")
+
+    # Each level of links multiplies the folders, without a loop.
+    for level in range(4):
+        (tmp_path / f"links/{level}").mkdir(parents=True)
+        for i in range(100 if level > 0 else 0):
+            (tmp_path / f"links/{level}/{i}").symlink_to(f"../{level - 1}")
+    keys.sync(1, "more than 1,000,000 files and folders", tmp_path / "links", "--yes")
+    assert keys.rows() == {}

@@ -9,6 +9,7 @@ import threading
 from urllib.parse import quote
 
 from lib.backups import expect
+from lib.secured import add_token, replace
 
 MARKER = ".trilith-sync"
 
@@ -32,6 +33,11 @@ class Prefix:
 
     def sync(self, code, text, source, *words, **options):
         return self.run(code, text, "sync", source, self.text, *words, **options)
+
+    def token_options(self, directory, right):
+        """Returns the options for a new token that may only "read" or "write" this prefix."""
+        replace(str(directory / right), add_token(self.node, right, **{right: [self.text]}))
+        return ("--ca", self.cluster.keys.ca_file, "--token-file", directory / right)
 
     def put(self, name, value, query="", content_type=None):
         headers = {"Content-Type": content_type} if content_type else {}
