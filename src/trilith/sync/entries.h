@@ -29,7 +29,8 @@ struct sync_entries {
     struct sync_entry *all;
     uint32_t count;
     size_t bytes; /* the size of the keys and values that were added */
-    /* Sets the value of an entry that has none, and returns an exit code. */
+    /* Sets the value of an entry that has none, and returns an exit code. After a failure, the
+     * entry still has none. */
     int (*load)(const struct sync_entries *entries, struct sync_entry *entry);
     const void *context; /* borrowed; the origin of the values, for load() */
 };

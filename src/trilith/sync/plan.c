@@ -75,7 +75,7 @@ static bool merge_compare(struct merge *merge, struct sync_entry *entry,
     }
 
     if (entry->value == NULL) merge->load_code = merge->entries->load(merge->entries, entry);
-    if (merge->load_code != TRILITH_OK) return false;
+    if (entry->value == NULL) return false;
 
     const char *old_type =
         old != NULL && old->content_type != NULL ? old->content_type : SYNC_NO_TYPE;

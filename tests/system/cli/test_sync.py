@@ -210,6 +210,35 @@ def test_own_export_keeps_its_keys(keys, tmp_path):
     assert keys.values() == {"a": "1", "b": b"\xff"}
 
 
+def test_formats_of_import_are_read(keys, tmp_path):
+    lines = '{"key":"HOST","value":"db 1"}\n{"key":"PORT","value":"5.10"}\n'
+    for name, text, *words in (
+        ("a.json", '{"PORT": 5.10, "HOST": "db 1"}'),
+        ("b.json", '[{"key":"HOST","value":"db 1"}, {"key":"PORT","value":5.10}]'),
+        ("c.jsonl", lines, "--format=lines"),
+        (".env", '\ufeff# comment\r\nHOST="db 1"\r\n\r\nPORT=5.10\r\n'),
+    ):
+        keys.put("HOST", "old")
+        keys.put("other", "old")
+        keys.sync(0, "1 to delete", write_tree(tmp_path, {name: text}) / name, "--yes", *words)
+        assert keys.values() == {"HOST": "db 1", "PORT": "5.10"}, name
+
+    # Without the option, these lines may be an export that is cut off.
+    keys.sync(1, "--format lines", tmp_path / "c.jsonl", "--yes")
+
+
+def test_own_scan_keeps_its_keys(keys, tmp_path):
+    keys.sync(0, "", write_tree(tmp_path, {"a": "1", "b": b"\xff"}), "--yes")
+    keys.put("lock", "ann", "?ttl=600")
+    scan = keys.run(0, "", "scan", "--prefix", keys.text, "-o", "json").encode()
+    keys.node.request("DELETE", f"/v1/kv/{keys / 'lock'}")
+    keys.put("a", "2")
+
+    keys.sync(1, "--skip-expiring", "-", "--yes", input=scan)
+    keys.sync(0, "already have the prefix", "-", "--yes", "--skip-expiring", input=scan)
+    assert keys.values() == {"a": "1", "b": b"\xff"}
+
+
 def test_doubtful_file_is_refused(keys):
     keys.put("a", "old")
     a, b = {"key": "a", "value": "1"}, {"key": "b", "value": "2"}
