@@ -210,7 +210,7 @@ const struct verb verbs[] = {
      .options = BIT(OPTION_IDEMPOTENCY_KEY), .examples = "lease revoke 4711"},
     {"lock", NULL, "KEY -- COMMAND...",
      "wait for a lock, run a command while holding it, and exit with the command's exit code",
-     cli_lock, 1, 1, .options = BIT(OPTION_TTL) | BIT(OPTION_VALUE), .runs_program = true,
+     cli_lock, 1, 1, .options = BIT(OPTION_TTL) | BIT(OPTION_LOCK_VALUE), .runs_program = true,
      .summary = "run a command while holding a lock",
      .examples = "lock locks/report -- ./make-report\n"
                  "lock locks/report --timeout 0 -- ./make-report"},
