@@ -61,3 +61,26 @@ void utf8_mask_unprintable(char *text)
         i += text[i] == '?' ? 1 : sequence;
     }
 }
+
+/* ---- text files ---- */
+
+#define WIDE(name) "the file is " name ", not UTF-8; convert it with: iconv -f " name " -t UTF-8"
+
+const char *utf8_begin_file(struct bytes *text)
+{
+    const struct bytes mark = bytes_of("\xef\xbb\xbf");
+    if (bytes_have_prefix(*text, mark)) *text = bytes_skip(*text, mark.count);
+
+    if (bytes_have_prefix(*text, bytes_make("\xff\xfe\0\0", 4))) return WIDE("UTF-32");
+    if (bytes_have_prefix(*text, bytes_of("\xff\xfe")) ||
+        bytes_have_prefix(*text, bytes_of("\xfe\xff"))) {
+        return WIDE("UTF-16");
+    }
+
+    /* Without a mark, every second byte of ASCII text in UTF-16 is zero. */
+    const uint8_t *at = text->data;
+    if (text->count < 4) return NULL;
+    if (at[0] != 0 && at[1] == 0 && at[2] != 0 && at[3] == 0) return WIDE("UTF-16LE");
+    if (at[0] == 0 && at[1] != 0 && at[2] == 0 && at[3] != 0) return WIDE("UTF-16BE");
+    return NULL;
+}

@@ -1,6 +1,7 @@
-/* utf8.h - validation of UTF-8.
+/* utf8.h - validation of UTF-8, and the encoding of text files.
  *
- * Role:       Keeps bytes that are not UTF-8 out of JSON and log lines.
+ * Role:       Keeps bytes that are not UTF-8 out of JSON and log lines. Text files are UTF-8, with
+ *             or without a byte-order mark; other encodings are named, but never converted.
  * Thread:     pure.
  */
 
@@ -20,5 +21,15 @@ size_t utf8_valid_count(struct bytes text);
 /* Replaces each byte of a control character (C0, DEL or C1) or of invalid UTF-8 with a question
  * mark, so that the string is one line and cannot control a terminal. */
 void utf8_mask_unprintable(char *text);
+
+/* ---- text files ---- */
+
+/* The advice for a file with bytes that are not UTF-8. Windows-1252 includes Latin-1. */
+#define UTF8_ADVICE_LATIN "if it is Latin-1, convert it with: iconv -f WINDOWS-1252 -t UTF-8"
+
+/* Removes the byte-order mark from the start of a text file, if it has one. Returns NULL, or a
+ * sentence with a converting command if the first four bytes show that the file is UTF-16 or
+ * UTF-32. */
+const char *utf8_begin_file(struct bytes *text);
 
 #endif

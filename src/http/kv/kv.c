@@ -172,6 +172,16 @@ static bool parse_request(struct exchange *exchange, struct params *params, stru
     return failure == NULL;
 }
 
+static void respond_invalid_json(struct exchange *exchange, struct bytes body)
+{
+    struct failure failure = *failure_of_refusal(REFUSAL_JSON);
+    char fault[JSON_FAULT_BYTES], message[2 * JSON_FAULT_BYTES];
+    json_format_fault(body, JSON_PLACE_FIRST, fault);
+    (void)snprintf(message, sizeof message, "%s %s", failure.message, fault);
+    failure.message = message;
+    respond_failure(exchange, &failure);
+}
+
 /* Uses the body as the command's value. Responds with an error and returns false if it is too
  * large, or if its Content-Type is JSON and it is not valid JSON. */
 static bool set_value(struct exchange *exchange, struct command *command)
@@ -188,9 +198,11 @@ static bool set_value(struct exchange *exchange, struct command *command)
         is_append ? json_is_valid_element(command->value) : json_is_valid(command->value);
     if (command->value_is_json) return true;
 
-    enum refusal refusal = is_append ? REFUSAL_JSON_ELEMENT : REFUSAL_JSON;
-    if (!is_append && json_is_too_deep(command->value, JSON_DEPTH_MAX)) refusal = REFUSAL_JSON_DEEP;
-    respond_refusal(exchange, refusal);
+    if (is_append && json_is_valid(command->value)) {
+        respond_refusal(exchange, REFUSAL_JSON_ELEMENT);
+    } else {
+        respond_invalid_json(exchange, command->value);
+    }
     return false;
 }
 

@@ -98,6 +98,17 @@ static bool refuse_field(struct parse *parse, struct bytes name, const char *mes
     return refuse(parse, text.data);
 }
 
+/* Refuses a text that is not accepted as JSON, with the position of its first fault. */
+static bool refuse_json(struct parse *parse, const char *subject, struct bytes json)
+{
+    char fault[JSON_FAULT_BYTES];
+    json_format_fault(json, JSON_PLACE_FIRST, fault);
+    struct text text = text_make(parse->pool, MESSAGE_BYTES);
+    text_add_string(&text, subject);
+    text_add(&text, bytes_make(fault, strlen(fault) + 1));
+    return refuse_as(parse, 400, "invalid_json", text.data);
+}
+
 /* ---- one object ---- */
 
 static enum field find_field(struct json_string name)
@@ -109,12 +120,15 @@ static enum field find_field(struct json_string name)
 
 static bool parse_field(struct parse *parse, struct object *object)
 {
+    static const char *const expectations[] = {[JSON_KIND_STRING] = " must be a string",
+                                               [JSON_KIND_NUMBER] = " must be a number",
+                                               [JSON_KIND_BOOL] = " must be true or false"};
     struct json_string name = json_reader_name(&parse->reader);
     enum field field = find_field(name);
     if (field == FIELDS_COUNT) return refuse_field(parse, name.raw, " is unknown");
     if ((object->present & BIT(field)) != 0) return refuse_field(parse, name.raw, " is repeated");
     if (json_reader_kind(&parse->reader) != fields[field].kind) {
-        return refuse_field(parse, name.raw, " is of the wrong type");
+        return refuse_field(parse, name.raw, expectations[fields[field].kind]);
     }
     object->present |= BIT(field);
     if (fields[field].kind == JSON_KIND_STRING) {
@@ -256,10 +270,7 @@ static bool parse_content_type(struct parse *parse, const struct object *object,
     }
     op->value_is_json = json_is_valid(op->value);
     return op->value_is_json ||
-           refuse_as(parse, 400, "invalid_json",
-                     json_is_too_deep(op->value, JSON_DEPTH_MAX)
-                         ? "the value " JSON_TOO_DEEP
-                         : "content_type is application/json, but the value is not valid JSON");
+           refuse_json(parse, "content_type is application/json, but the value ", op->value);
 }
 
 static bool parse_value(struct parse *parse, const struct object *object, struct txn_op *op)
@@ -416,9 +427,7 @@ const struct txn *txn_parse(h2o_mem_pool_t *pool, struct bytes body, uint32_t va
 {
     struct parse parse = {.pool = pool, .value_bytes_max = value_bytes_max, .failure = out_failure};
     if (!json_is_valid(body)) {
-        (void)refuse_as(&parse, 400, "invalid_json",
-                        json_is_too_deep(body, JSON_DEPTH_MAX) ? "the body " JSON_TOO_DEEP
-                                                               : "the body is not valid JSON");
+        (void)refuse_json(&parse, "the body ", body);
         return NULL;
     }
 

@@ -205,9 +205,8 @@ struct failure {
       "accompanied by a Trilith-Sequence")                                                         \
     X(REFUSAL_TOKEN, 400, "bad_request",                                                           \
       "Trilith-Causal-Token must be the number from an earlier response, and be given only once")  \
-    X(REFUSAL_JSON, 400, "invalid_json",                                                           \
-      "the Content-Type is application/json, but the body is not valid JSON")                      \
-    X(REFUSAL_JSON_DEEP, 400, "invalid_json", "the body " JSON_TOO_DEEP)                           \
+    /* The description of the fault completes this message. */                                     \
+    X(REFUSAL_JSON, 400, "invalid_json", "the Content-Type is application/json, but the body")     \
     X(REFUSAL_JSON_ELEMENT, 400, "invalid_json",                                                   \
       "the value to append must be JSON with at most 2,047 levels of nesting")                     \
     X(REFUSAL_CONTENT_TYPE, 415, "unsupported_media_type",                                         \

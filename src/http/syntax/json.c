@@ -3,15 +3,19 @@
 #include "json.h"
 
 #include <jansson.h>
+#include <stdio.h>
 
 #include "parse.h"
+
+/* Why a scan has failed at its current byte. Only FAULT_SYNTAX violates the grammar. */
+enum fault { FAULT_SYNTAX, FAULT_DEPTH, FAULT_ENCODING, FAULT_SURROGATE };
 
 struct scan {
     const uint8_t *at;
     const uint8_t *end;
     uint32_t depth;
     uint32_t depth_max; /* at most JSON_DEPTH_MAX + 1 */
-    bool is_too_deep;   /* true if the scan has ended at that limit */
+    enum fault fault;
     /* One bit per level: 1 for an object, 0 for an array. */
     uint8_t is_object[JSON_DEPTH_MAX / 8 + 1];
 };
@@ -19,6 +23,14 @@ struct scan {
 static void skip_blanks(struct scan *scan)
 {
     while (scan->at < scan->end && ascii_is_json_space(*scan->at)) scan->at++;
+}
+
+/* Ends the scan with a fault at this byte. */
+static bool fail_at(struct scan *scan, const uint8_t *at, enum fault fault)
+{
+    scan->at = at;
+    scan->fault = fault;
+    return false;
 }
 
 /* Steps over `byte` if it is next. */
@@ -72,12 +84,15 @@ static bool scan_unit(struct scan *scan, uint32_t *out_unit)
 static bool scan_escape(struct scan *scan)
 {
     if (scan->at == scan->end) return false;
+    const uint8_t *backslash = scan->at - 1;
     uint8_t kind = *scan->at++;
-    if (kind != 'u') return kind != 0 && strchr("\"\\/bfnrt", kind) != NULL;
+    if (kind != 0 && strchr("\"\\/bfnrt", kind) != NULL) return true;
     uint32_t unit;
-    if (!scan_unit(scan, &unit) || (unit >= 0xdc00 && unit <= 0xdfff)) return false;
+    if (kind != 'u' || !scan_unit(scan, &unit)) return fail_at(scan, backslash, FAULT_SYNTAX);
     if (unit < 0xd800 || unit > 0xdfff) return true;
-    return scan_word(scan, "\\u") && scan_unit(scan, &unit) && unit >= 0xdc00 && unit <= 0xdfff;
+    bool is_pair = unit < 0xdc00 && scan_word(scan, "\\u") && scan_unit(scan, &unit) &&
+                   unit >= 0xdc00 && unit <= 0xdfff;
+    return is_pair || fail_at(scan, backslash, FAULT_SURROGATE);
 }
 
 static bool scan_string(struct scan *scan)
@@ -89,8 +104,13 @@ static bool scan_string(struct scan *scan)
         if (scan->at == scan->end) return false;
         uint8_t byte = *scan->at++;
         /* A multibyte UTF-8 sequence never contains a quote or a backslash. */
-        if (byte == '"') return utf8_is_valid(bytes_make(begin, (size_t)(scan->at - 1 - begin)));
-        if (byte < 0x20 || (byte == '\\' && !scan_escape(scan))) return false;
+        if (byte == '"') {
+            struct bytes string = bytes_make(begin, (size_t)(scan->at - 1 - begin));
+            size_t count = utf8_valid_count(string);
+            return count == string.count || fail_at(scan, begin + count, FAULT_ENCODING);
+        }
+        if (byte < 0x20) return fail_at(scan, scan->at - 1, FAULT_SYNTAX);
+        if (byte == '\\' && !scan_escape(scan)) return false;
     }
 }
 
@@ -120,8 +140,7 @@ static bool is_in_object(const struct scan *scan)
 
 static bool push(struct scan *scan, bool is_object)
 {
-    scan->is_too_deep = scan->depth == scan->depth_max;
-    if (scan->is_too_deep) return false;
+    if (scan->depth == scan->depth_max) return fail_at(scan, scan->at - 1, FAULT_DEPTH);
     uint8_t bit = (uint8_t)(1u << (scan->depth % 8));
     uint8_t *at = &scan->is_object[scan->depth / 8];
     if (scan->depth % 8 == 0) *at = 0; /* no open level uses this byte yet */
@@ -173,7 +192,7 @@ static bool scan_value_end(struct scan *scan, bool *out_is_done)
 /* Returns the length of the first JSON text with the blanks around it, or 0 if it is invalid. */
 static size_t measure(struct scan *scan, struct bytes text, uint32_t depth_max)
 {
-    scan->is_too_deep = false;
+    scan->fault = FAULT_SYNTAX;
     if (text.count == 0) return 0;
     scan->at = text.data;
     scan->end = text.data + text.count;
@@ -199,7 +218,84 @@ bool json_is_too_deep(struct bytes text, uint32_t depth_max)
 {
     TL_ASSERT(depth_max <= JSON_DEPTH_MAX + 1);
     struct scan scan;
-    return measure(&scan, text, depth_max) == 0 && scan.is_too_deep;
+    return measure(&scan, text, depth_max) == 0 && scan.fault == FAULT_DEPTH;
+}
+
+void json_place_advance(struct json_place *place, struct bytes text)
+{
+    for (const uint8_t *end;
+         text.count > 0 && (end = memchr(text.data, '\n', text.count)) != NULL;) {
+        *place = (struct json_place){.line = place->line + 1, .column = 1};
+        text = bytes_skip(text, (size_t)(end + 1 - text.data));
+    }
+    for (size_t i = 0; i < text.count; i++) place->column += (text.data[i] & 0xc0) != 0x80;
+}
+
+const char *json_explain_byte(int byte)
+{
+    switch (byte) {
+    case EOF:
+        return ": it is cut off";
+    case '/':
+    case '#':
+        return ": JSON has no comments";
+    case '\'':
+        return ": strings need double quotes";
+    case '\\':
+        return ": a backslash is written as \\\\";
+    default:
+        if (byte < 0x20) return ": a string needs escapes for control characters and line ends";
+        return byte > 0x7f ? ": a character that is not ASCII is outside of a string" : "";
+    }
+}
+
+/* Explains a syntax error at *index. A comma before a closing bracket is noticed at the bracket, so
+ * the index is moved back to the comma. */
+static const char *explain_syntax(struct bytes text, size_t *index)
+{
+    if (*index == text.count) return json_explain_byte(EOF);
+    size_t count = *index;
+    while (count > 0 && ascii_is_json_space(text.data[count - 1])) count--;
+    bool is_closing = text.data[*index] == '}' || text.data[*index] == ']';
+    if (!is_closing || count == 0 || text.data[count - 1] != ',')
+        return json_explain_byte(text.data[*index]);
+    *index = count - 1;
+    return JSON_LAST_COMMA;
+}
+
+void json_format_syntax(struct json_place place, const char *detail,
+                        char out_text[JSON_FAULT_BYTES])
+{
+    (void)snprintf(out_text, JSON_FAULT_BYTES, "is not valid JSON at " JSON_PLACE "%s", place.line,
+                   place.column, detail);
+}
+
+void json_format_fault(struct bytes text, struct json_place place, char out_text[JSON_FAULT_BYTES])
+{
+    struct scan scan;
+    (void)measure(&scan, text, JSON_DEPTH_MAX); /* The scan ends at the fault. */
+    size_t index = text.count > 0 ? (size_t)(scan.at - text.data) : 0;
+    const char *detail = scan.fault == FAULT_SYNTAX ? explain_syntax(text, &index) : "";
+    json_place_advance(&place, bytes_make(text.data, index));
+
+    switch (scan.fault) {
+    case FAULT_SYNTAX:
+        json_format_syntax(place, detail, out_text);
+        break;
+    case FAULT_DEPTH:
+        (void)snprintf(out_text, JSON_FAULT_BYTES, JSON_TOO_DEEP ", at " JSON_PLACE, place.line,
+                       place.column);
+        break;
+    case FAULT_ENCODING:
+        (void)snprintf(out_text, JSON_FAULT_BYTES, "is not UTF-8 at " JSON_PLACE "; %s", place.line,
+                       place.column, UTF8_ADVICE_LATIN);
+        break;
+    case FAULT_SURROGATE:
+        (void)snprintf(out_text, JSON_FAULT_BYTES,
+                       "has half of a surrogate pair at " JSON_PLACE ", which UTF-8 cannot express",
+                       place.line, place.column);
+        break;
+    }
 }
 
 struct bytes json_split_first(struct bytes texts, struct bytes *out_rest)

@@ -220,7 +220,7 @@ Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
         {"{\"then\":[{\"op\":\"get\",\"key\":\"a\"},{}]}", "then[1]: op is missing"},
         {"{\"then\":[{\"op\":\"set\",\"key\":\"a\"}]}",
          "then[0]: op must be put, get, delete, append or incr"},
-        {"{\"then\":[{\"op\":1,\"key\":\"a\"}]}", "then[0]: op is of the wrong type"},
+        {"{\"then\":[{\"op\":1,\"key\":\"a\"}]}", "then[0]: op must be a string"},
         {"{\"then\":[{\"op\":\"get\",\"op\":\"get\"}]}", "then[0]: op is repeated"},
         {"{\"then\":[{\"op\":\"get\",\"name\":\"a\"}]}", "then[0]: name is unknown"},
         {"{\"then\":[{\"op\":\"get\",\"key\":\"a\",\"by\":1}]}",
@@ -231,7 +231,7 @@ Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
          "then[0]: key_encoding is not utf-8 or base64"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\"}]}", "then[0]: value is missing"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":7}]}",
-         "then[0]: value is of the wrong type"},
+         "then[0]: value must be a string"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"A\",\"encoding\":\"base64\"}]}",
          "then[0]: value is malformed base64"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\",\"content_type\":\"text\"}]}",
@@ -249,7 +249,7 @@ Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
          "if[0]: revision must be an integer from 0 to 2^64 - 1"},
         {"{\"if\":[{\"key\":\"a\",\"version\":1e3}]}",
          "if[0]: version must be an integer from 0 to 2^64 - 1"},
-        {"{\"if\":[{\"key\":\"a\",\"exists\":1}]}", "if[0]: exists is of the wrong type"},
+        {"{\"if\":[{\"key\":\"a\",\"exists\":1}]}", "if[0]: exists must be true or false"},
         {"{\"if\":[{\"key\":\"a\",\"exists\":true,\"version\":1}]}",
          "if[0]: exists is not allowed in this kind of element"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\"},{\"op\":\"get\",\"key\":\"a\"},"
@@ -259,8 +259,10 @@ Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         assert_refused(cases[i].body, 400, "bad_request", cases[i].message);
     }
-    assert_refused("{\"then\":[}", 400, "invalid_json", "the body is not valid JSON");
-    assert_refused(NULL, 400, "invalid_json", "the body is not valid JSON");
+    assert_refused("{\"then\":[}", 400, "invalid_json",
+                   "the body is not valid JSON at line 1, column 10");
+    assert_refused(NULL, 400, "invalid_json",
+                   "the body is not valid JSON at line 1, column 1: it is cut off");
     assert_refused("{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"[\","
                    "\"content_type\":\"application/json\"}]}",
                    400, "invalid_json",
