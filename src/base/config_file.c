@@ -11,10 +11,12 @@
 #include <stdarg.h>
 #include <strings.h>
 
-#define BYTE_ORDER_MARK "\xef\xbb\xbf"
+#include "trilith/base/utf8.h"
+
 #define SECTION "[trilithd]"
 #define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 #define BLANKS " \t"
+#define EXPORT "export"
 
 bool config_file_load(FILE *in, struct strbuf *content)
 {
@@ -92,19 +94,130 @@ static struct bytes read_line(struct config_file *file)
     return line;
 }
 
+/* Returns a trimmed line without the word with which a shell exports a variable. */
+static struct bytes skip_export(struct bytes text)
+{
+    if (!bytes_have_prefix(text, bytes_of(EXPORT)) || !has_at(text, strlen(EXPORT), BLANKS))
+        return text;
+    struct bytes rest = trim(bytes_skip(text, strlen(EXPORT)));
+    return has_at(rest, 0, "=") ? text : rest;
+}
+
+/* Returns why the value cannot be meant as it stands, or NULL. */
+static const char *find_mistake(const char *value)
+{
+    if (value[0] == '~') return "~ is not expanded; write the full path";
+    if (value[0] == '$') return "$ is not expanded; write the value itself";
+    /* The typographic quotes, U+2018 to U+201F, begin with these bytes. */
+    struct bytes text = bytes_of(value);
+    bool is_typographic = bytes_have_prefix(text, bytes_of("\xe2\x80")) &&
+                          has_at(text, 2, "\x98\x99\x9a\x9b\x9c\x9d\x9e\x9f");
+    return is_typographic || has_at(text, 0, "\"'") ? "remove the quotes" : NULL;
+}
+
 /* Divides a line into the name and the text after the separator. Returns false if the line is no
  * setting. An indented HOST:PORT is none, because it continues a list. */
 static bool split_setting(const struct config_file *file, struct bytes line, struct bytes *out_name,
                           struct bytes *out_text)
 {
     struct bytes text = trim(line);
-    *out_name = bytes_make(text.data, span(text, NAME_CHARACTERS));
+    bool is_env = file->syntax == CONFIG_ENV;
+    if (is_env) text = skip_export(text);
+    *out_name = bytes_make(text.data, span(text, is_env ? NAME_CHARACTERS "./" : NAME_CHARACTERS));
     text = trim(bytes_skip(text, out_name->count));
     bool has_colon = file->syntax == CONFIG_NODE && has_at(text, 0, ":") &&
                      (!has_at(line, 0, BLANKS) || has_at(text, 1, BLANKS));
     if (out_name->count == 0 || !(has_colon || has_at(text, 0, "="))) return false;
     *out_text = bytes_skip(text, 1);
     return true;
+}
+
+static bool refuse_value(struct config_file *file, const char *reason)
+{
+    return config_file_refuse(file, "%.80s: %s", (const char *)file->name.data, reason);
+}
+
+/* ---- values of .env files ----
+ *
+ * Shells, Docker Compose and the dotenv libraries agree only on a part of this syntax. Where they
+ * would expand something, the value is refused. */
+
+/* Checks that a shell would not replace the text at this index. */
+static bool check_expansion(struct config_file *file, struct bytes text, size_t index)
+{
+    if (has_at(text, index, "`"))
+        return refuse_value(file, "` is not expanded; put the value in single quotes to keep it");
+    if (has_at(text, index, "$") && has_at(text, index + 1, NAME_CHARACTERS "{($")) {
+        return refuse_value(file, "$ is not expanded; write the value itself, or put it in single "
+                                  "quotes to keep the $");
+    }
+    return true;
+}
+
+static bool read_bare_value(struct config_file *file, struct bytes text)
+{
+    text = before_comment(text, "#");
+    for (size_t i = 0; i < text.count; i++) {
+        if (!check_expansion(file, text, i)) return false;
+    }
+    if (text.count > 0 && has_at(text, text.count - 1, "\\")) {
+        return refuse_value(file, "\\ does not continue a line; put the whole value in quotes");
+    }
+
+    strbuf_add(&file->value, text);
+    const char *mistake =
+        has_at(text, 0, "$") ? NULL : find_mistake((const char *)file->value.data);
+    return mistake == NULL || refuse_value(file, mistake);
+}
+
+/* Appends what the escape after a backslash stands for. */
+static bool add_escape(struct config_file *file, struct bytes text)
+{
+    if (!has_at(text, 0, "nr\"\\$`")) {
+        return refuse_value(file, "the escapes in double quotes are \\n, \\r, \\\", \\\\, \\$ and "
+                                  "\\`; put the value in single quotes to keep a backslash");
+    }
+    uint8_t byte = text.data[0];
+    if (byte == 'n') byte = '\n';
+    if (byte == 'r') byte = '\r';
+    strbuf_add_byte(&file->value, byte);
+    return true;
+}
+
+/* Appends a line of a quoted value, and leaves *text at the closing quote or at the line's end. */
+static bool add_quoted_line(struct config_file *file, struct bytes *text, uint8_t quote)
+{
+    for (; text->count > 0 && text->data[0] != quote; *text = bytes_skip(*text, 1)) {
+        if (quote == '"' && text->data[0] == '\\') {
+            *text = bytes_skip(*text, 1);
+            if (!add_escape(file, *text)) return false;
+        } else {
+            if (quote == '"' && !check_expansion(file, *text, 0)) return false;
+            strbuf_add_byte(&file->value, text->data[0]);
+        }
+    }
+    return true;
+}
+
+static bool read_env_value(struct config_file *file, struct bytes text)
+{
+    size_t blanks_count = span(text, BLANKS);
+    if (!has_at(text, blanks_count, "\"'")) return read_bare_value(file, text);
+
+    uint8_t quote = text.data[blanks_count];
+    text = bytes_skip(text, blanks_count + 1);
+    file->is_quoted = true;
+    strbuf_add(&file->value, bytes_of(""));
+    while (add_quoted_line(file, &text, quote)) {
+        if (text.count > 0) {
+            return before_comment(bytes_skip(text, 1), "#").count == 0 ||
+                   refuse_value(file, "a value that begins with a quote must end with it");
+        }
+        if (file->rest.count == 0) return refuse_value(file, "the closing quote is missing");
+        strbuf_add_byte(&file->value, '\n');
+        text = read_line(file);
+    }
+    return false;
 }
 
 /* ---- settings ---- */
@@ -124,8 +237,7 @@ static bool add_to_value(struct config_file *file, struct bytes text)
     const uint8_t *end = memchr(inside.data, trim(text).data[0], inside.count);
     size_t count = end != NULL ? (size_t)(end - inside.data) : 0;
     if (end == NULL || before_comment(bytes_skip(inside, count + 1), marks).count > 0) {
-        return config_file_refuse(file, "%s: a value that begins with a quote must end with it",
-                                  (const char *)file->name.data);
+        return refuse_value(file, "a value that begins with a quote must end with it");
     }
     strbuf_add(&file->value, bytes_make(inside.data, count));
     file->is_quoted = true;
@@ -144,8 +256,10 @@ static bool read_setting(struct config_file *file, struct bytes line)
     struct bytes name, text;
     if (!split_setting(file, line, &name, &text)) {
         const char *hint = "";
-        struct bytes rest = trim(bytes_skip(trim(line), name.count));
-        if (rest.count > 0 && rest.data[0] > 0x7f) {
+        struct bytes rest = trim(bytes_skip(line, (size_t)(name.data - line.data) + name.count));
+        if (!utf8_is_valid(line)) {
+            hint = "; the file is not UTF-8; " UTF8_ADVICE_LATIN;
+        } else if (rest.count > 0 && rest.data[0] > 0x7f) {
             hint = "; a character that is not ASCII, perhaps a space, is in the way";
         } else if (file->syntax == CONFIG_NODE && has_at(line, 0, BLANKS)) {
             hint = "; a continuation directly follows its option";
@@ -154,9 +268,15 @@ static bool read_setting(struct config_file *file, struct bytes line)
     }
 
     strbuf_add(&file->name, name);
-    bool is_valid = add_to_value(file, text);
+    /* The value of an .env file keeps the blanks at the end of a line inside of its quotes. */
+    text.count = (size_t)(line.data + line.count - text.data);
+    bool is_valid =
+        file->syntax == CONFIG_ENV ? read_env_value(file, text) : add_to_value(file, text);
     while (is_valid && is_continued(file)) is_valid = add_to_value(file, read_line(file));
-    return is_valid;
+
+    /* Comments are not checked, because their encoding has no effect. */
+    return is_valid && (utf8_is_valid(strbuf_bytes(&file->value)) ||
+                        refuse_value(file, "the file is not UTF-8; " UTF8_ADVICE_LATIN));
 }
 
 static void clear_setting(struct config_file *file)
@@ -170,10 +290,10 @@ static void clear_setting(struct config_file *file)
 void config_file_begin(struct config_file *file, struct bytes content, enum config_syntax syntax)
 {
     *file = (struct config_file){.syntax = syntax, .rest = content, .line = 1};
-    if (bytes_have_prefix(content, bytes_of(BYTE_ORDER_MARK)))
-        file->rest = bytes_skip(content, strlen(BYTE_ORDER_MARK));
-    if (content.count > 0 && memchr(content.data, '\0', content.count) != NULL)
-        (void)config_file_refuse(file, "the file is not text; save it as UTF-8");
+    const char *error = utf8_begin_file(&file->rest);
+    if (error == NULL && content.count > 0 && memchr(content.data, '\0', content.count) != NULL)
+        error = "the file is not text; save it as UTF-8";
+    if (error != NULL) (void)config_file_refuse(file, "%s", error);
 }
 
 bool config_file_next(struct config_file *file)
@@ -223,18 +343,6 @@ static void add_word(struct strbuf *command, const char *text)
     for (; *text != '\0'; text++)
         strbuf_add(command, *text == '\'' ? bytes_of("'\\''") : bytes_make(text, 1));
     strbuf_add_byte(command, '\'');
-}
-
-/* Returns why the value cannot be meant as it stands, or NULL. */
-static const char *find_mistake(const char *value)
-{
-    if (value[0] == '~') return "~ is not expanded; write the full path";
-    if (value[0] == '$') return "$ is not expanded; write the value itself";
-    /* The typographic quotes, U+2018 to U+201F, begin with these bytes. */
-    struct bytes text = bytes_of(value);
-    bool is_typographic = bytes_have_prefix(text, bytes_of("\xe2\x80")) &&
-                          has_at(text, 2, "\x98\x99\x9a\x9b\x9c\x9d\x9e\x9f");
-    return is_typographic || has_at(text, 0, "\"'") ? "remove the quotes" : NULL;
 }
 
 /* Data in the directory that `literal` names would be abandoned if `value` were used instead. */

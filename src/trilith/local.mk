@@ -53,7 +53,7 @@ libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/import.c src/
     src/trilith/export/export_backup.h src/trilith/export/export_file.c src/trilith/export/export_file.h \
     src/trilith/export/history.c src/trilith/export/history_reader.c src/trilith/export/history_reader.h \
     src/trilith/export/import_input.c src/trilith/export/import_input.h src/trilith/export/import_row.c \
-    src/trilith/export/import_row.h
+    src/trilith/export/import_row.h src/trilith/export/import_format.c src/trilith/export/import_format.h
 libcli_a_SOURCES += src/trilith/export/export_etcd.c src/trilith/export/export_etcd.h \
     src/trilith/export/bolt_file.c src/trilith/export/bolt_file.h src/trilith/export/disk_sort.c \
     src/trilith/export/disk_sort.h

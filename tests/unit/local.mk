@@ -295,6 +295,7 @@ check_PROGRAMS += tests/unit/test_import_row
 tests_unit_test_import_row_SOURCES = src/trilith/export/import_row.c src/trilith/common/items.c \
     src/trilith/common/output.c tests/unit/trilith/test_import_row.c src/trilith/common/cli.h \
     src/trilith/export/import_row.h src/trilith/export/import_input.c src/trilith/export/import_input.h \
+    src/trilith/export/import_format.c src/trilith/export/import_format.h \
     tests/unit/trilith/test_import_input.c
 tests_unit_test_import_row_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS) \
     $(CRITERION_CFLAGS)

@@ -1,9 +1,11 @@
-/* config_file.h - reads the configuration files of the nodes and of the archive.
+/* config_file.h - reads the configuration files of the nodes and of the archive, and .env files.
  *
  * Role:       A line is NAME = VALUE. A # begins a comment at the start of a line, and after white
  *             space outside of quotes. A value may be enclosed in " or ', and has no escapes.
  *             The files of nodes also have the forms of INI: sections, NAME: VALUE, comments
  *             that begin with a semicolon, and indented lines that continue a value.
+ *             An .env file may have `export` before a name, line ends inside of quotes, and
+ *             escapes inside of ". A value that a shell would expand is an error there.
  * Thread:     one for each file.
  * Errors:     a sentence in `error`, which quotes no value unless that names a directory.
  */
@@ -17,7 +19,7 @@
 
 #define CONFIG_FILE_BYTES_MAX (1024u * 1024u)
 
-enum config_syntax { CONFIG_VARIABLES, CONFIG_NODE };
+enum config_syntax { CONFIG_VARIABLES, CONFIG_NODE, CONFIG_ENV };
 
 struct config_file {
     /* These fields describe the current setting. */

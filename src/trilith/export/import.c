@@ -1,4 +1,4 @@
-/* import.c - import: writes the keys of an export of Trilith, etcd or Consul.
+/* import.c - import: writes the keys of an export, of JSON or of an .env file.
  *
  * The input is read twice. The first pass only checks that all of it is in one format, because rows
  * that are read in the wrong format would replace values, and the evidence may be in the last line.
@@ -17,7 +17,8 @@
  * are divided into two transactions, and so on, until the refused row is alone: then its line is
  * reported, and the import continues.
  *
- * All writes are conditional, so a request can be repeated even if its outcome is unknown.
+ * All writes are conditional, so a request can be repeated even if its outcome is unknown. A dry run
+ * only reads the keys, and counts a row as written where it would be.
  *
  * The main thread reads the input, and a pool of threads writes up to REQUESTS_MAX batches at a
  * time. One thread does all of the above for a batch. These invariants hold:
@@ -111,6 +112,11 @@ static uint64_t done_count(const struct import *import)
 {
     return import->created_count + import->replaced_count + import->equal_count +
            import->kept_count;
+}
+
+static bool is_dry_run(const struct import *import)
+{
+    return import->cli->options->is_dry_run;
 }
 
 /* ---- failures ---- */
@@ -263,6 +269,10 @@ static enum trilith_status write_alone_once(struct writer *writer, struct import
     }
     if (row->is_settled || (status != TRILITH_OK && status != TRILITH_NOT_FOUND)) return status;
     if (is_ending(import)) return TRILITH_UNAVAILABLE;
+    if (is_dry_run(import)) {
+        settle_written(import, row);
+        return TRILITH_OK;
+    }
 
     trilith_response_clear(response);
     uint64_t begin_ms = clock_monotonic_ms();
@@ -312,23 +322,24 @@ static void apply_result(struct import *import, struct import_row *row, struct b
     import_row_clear(&found);
 }
 
-/* Updates the rows after the conditions failed, in which case the transaction has read the keys. A
- * retried transaction may return no results; the caller then sends it again. */
-static void apply_results(struct import *import, struct import_row *rows, size_t rows_count,
+/* Updates the rows after a transaction has read their keys. Returns false if it has no results, as
+ * may happen after a retry; the caller then sends it again. */
+static bool apply_results(struct import *import, struct import_row *rows, size_t rows_count,
                           const struct trilith_response *response)
 {
     static const char *const name = "results";
     struct bytes results;
     (void)import_find_members(bytes_make(response->body, response->body_bytes), &name, 1, &results);
     struct json_reader reader = json_reader_make(results);
-    if (results.count == 0 || json_reader_kind(&reader) != JSON_KIND_ARRAY) return;
+    if (results.count == 0 || json_reader_kind(&reader) != JSON_KIND_ARRAY) return false;
 
     json_reader_enter(&reader);
     for (size_t i = 0; i < rows_count; i++) {
         if (rows[i].is_settled) continue;
-        if (!json_reader_more(&reader)) return;
+        if (!json_reader_more(&reader)) return false;
         apply_result(import, &rows[i], json_reader_value(&reader));
     }
+    return true;
 }
 
 static struct bytes key_of(const struct import_row *row)
@@ -407,7 +418,8 @@ static enum trilith_status write_once(struct writer *writer, struct import_row *
                                       size_t rows_count, struct trilith_response *response)
 {
     struct import *import = writer->import;
-    import_row_make_txn(rows, rows_count, &writer->body);
+    (is_dry_run(import) ? import_row_make_reads : import_row_make_txn)(rows, rows_count,
+                                                                       &writer->body);
     const struct trilith_write_options options = {.routing_key = rows[0].key.data,
                                                   .routing_key_bytes = rows[0].key.count};
     const struct retry retry = retry_begin(import->cli->timeout_ms);
@@ -418,12 +430,12 @@ static enum trilith_status write_once(struct writer *writer, struct import_row *
                                   writer->body.count, &options, response);
         record_pace(import, begin_ms, status, response);
         for (size_t i = 0; i < rows_count && status == TRILITH_UNKNOWN; i++) {
-            rows[i].is_in_doubt = true;
+            rows[i].is_in_doubt = !is_dry_run(import);
         }
     } while (may_repeat(import, &retry, status, response));
 
-    if (status == TRILITH_CONDITION_FAILED) {
-        apply_results(import, rows, rows_count, response);
+    if (status == (is_dry_run(import) ? TRILITH_OK : TRILITH_CONDITION_FAILED)) {
+        if (!apply_results(import, rows, rows_count, response)) status = TRILITH_CONDITION_FAILED;
         check_expiries(writer, rows, rows_count);
     }
     for (size_t i = 0; i < rows_count && status == TRILITH_OK; i++) {
@@ -530,6 +542,14 @@ static void add_row(struct import *import, struct import_row *row)
         import_row_clear(row);
         return;
     }
+    const struct bytes prefix =
+        bytes_make(import->cli->options->scan.prefix, import->cli->options->scan.prefix_bytes);
+    uint64_t position = row->position;
+    char reason[IMPORT_REASON_BYTES];
+    if (prefix.count > 0 && !import_row_add_prefix(row, prefix, reason)) {
+        refuse(import, position, reason);
+        return;
+    }
 
     struct bytes key = key_of(row);
     uint64_t key_hash = hash_checksum(key);
@@ -575,15 +595,17 @@ static struct trilith_client *create_client(const struct cli *cli)
 static void print_formats(void)
 {
     (void)fputs(
-        "Nothing was written. These formats are accepted:\n"
-        "  trilith export       lines {\"key\":TEXT,\"value\":TEXT}, and a last line {\"keys\":N}\n"
-        "  etcdctl get -w json  {\"kvs\":[{\"key\":BASE64,\"value\":BASE64},...]}\n"
-        "  consul kv export     [{\"key\":TEXT,\"flags\":N,\"value\":BASE64},...]\n"
+        "Nothing was written. These formats are accepted, and --format names them:\n"
+        "  lines   {\"key\":TEXT,\"value\":VALUE} in each line, as from trilith scan -o json\n"
+        "  export  such lines, and a last line {\"keys\":N}, as from trilith export\n"
+        "  array   [{\"key\":TEXT,\"value\":VALUE},...]\n"
+        "  object  {KEY:VALUE,...}\n"
+        "  env     NAME=VALUE in each line\n"
+        "  etcd    {\"kvs\":[{\"key\":BASE64,\"value\":BASE64},...]}, as from etcdctl get -w json\n"
+        "  consul  [{\"key\":TEXT,\"flags\":N,\"value\":BASE64},...], as from consul kv export\n"
         "To convert etcd's entries, whose keys are in base64, from an array (with -s, from "
         "lines):\n"
         "  jq '{kvs: .}'\n"
-        "To convert an object whose members are keys with text values:\n"
-        "  jq -c 'to_entries | .[], {keys: length}'\n"
         "To keep the intact lines of a filtered or cut off export of Trilith (never of etcd):\n"
         "  jq -cnR '[inputs | fromjson? | select(.key?)] | .[], {keys: length}'\n",
         stderr);
@@ -627,12 +649,21 @@ static bool check_leases(const struct import *import)
                         import->name, count, count == 1 ? "" : "s");
 }
 
+static void begin_input(struct import *import, FILE *in, FILE *copy)
+{
+    import_input_init(&import->input, in, copy);
+    char reason[IMPORT_REASON_BYTES];
+    bool is_chosen = import_input_choose(&import->input, import->cli->args[0],
+                                         import->cli->options->format, reason);
+    TL_ASSERT(is_chosen); /* cli_import() has checked the name of the format. */
+}
+
 /* Reads the whole input without importing it, and copies it to `copy` unless that is NULL. Returns
  * false after reporting that the input is incomplete or not in one of the formats. */
 static bool check_input(struct import *import, FILE *in, FILE *copy)
 {
     import->progress = progress_begin(0, "check");
-    import_input_init(&import->input, in, copy);
+    begin_input(import, in, copy);
     enum import_step step;
     char reason[IMPORT_REASON_BYTES];
     do {
@@ -649,7 +680,9 @@ static bool check_input(struct import *import, FILE *in, FILE *copy)
     if (copy != NULL && (fflush(copy) != 0 || ferror(copy) != 0)) return fail_copy();
     if (step == IMPORT_STEP_END) return is_accepted;
     (void)fprintf(stderr, "trilith: import: %s: %s\n", import->name, reason);
-    if (ferror(in) == 0) print_formats();
+    /* The reasons for other inputs have their own advice. */
+    enum import_format format = import->input.format;
+    if (ferror(in) == 0 && format != IMPORT_UNKNOWN && format != IMPORT_ENV) print_formats();
     return false;
 }
 
@@ -703,10 +736,10 @@ static void print_summary(const struct import *import)
         return;
     }
 
-    (void)printf("Imported %" PRIu64 " key%s: %" PRIu64 " created, %" PRIu64 " replaced, %" PRIu64
+    (void)printf("%s %" PRIu64 " key%s: %" PRIu64 " created, %" PRIu64 " replaced, %" PRIu64
                  " unchanged",
-                 count, count == 1 ? "" : "s", import->created_count, import->replaced_count,
-                 import->equal_count);
+                 is_dry_run(import) ? "Would import" : "Imported", count, count == 1 ? "" : "s",
+                 import->created_count, import->replaced_count, import->equal_count);
     if (import->cli->options->write.if_absent) {
         (void)printf(", %" PRIu64 " kept with another value", import->kept_count);
     }
@@ -724,6 +757,7 @@ static int report_failure(const struct import *import)
     if (status == TRILITH_UNAVAILABLE && import->doubtful_count > 0) status = TRILITH_UNKNOWN;
     int code =
         status != TRILITH_OK ? cli_report(&import->failure, status, "import") : TRILITH_ERROR;
+    if (is_dry_run(import)) return code;
 
     (void)fprintf(stderr, "trilith: import: %" PRIu64 " keys are written", done_count(import));
     if (import->doubtful_count > 0) {
@@ -741,7 +775,7 @@ static int write_input(struct import *import, FILE *in)
     import->pool = client_pool_create(clients, REQUESTS_MAX, run_job, import);
     import->progress = progress_begin(0, "import");
     import->is_slow = true; /* The first batch goes alone, to show the cluster's speed. */
-    import_input_init(&import->input, in, NULL);
+    begin_input(import, in, NULL);
     cli_postpone_signals();
 
     int code = TRILITH_ERROR;
@@ -787,6 +821,13 @@ static int run(struct import *import, FILE *in)
 
 int cli_import(struct cli *cli)
 {
+    char reason[IMPORT_REASON_BYTES];
+    const char *format = cli->options->format;
+    if (format != NULL && import_format_parse(format, reason) == IMPORT_UNKNOWN) {
+        (void)report_error("%s", reason);
+        return TRILITH_USAGE;
+    }
+
     const char *path = cli->args[0];
     bool is_stdin = strcmp(path, "-") == 0;
     const char *kind = !is_stdin && access(path, R_OK) == 0 ? backup_file_recognize(path) : NULL;

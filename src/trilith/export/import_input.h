@@ -1,9 +1,7 @@
 /* import_input.h - reads the rows of the input of an import.
  *
- * Role:       Detects the format: the lines of `trilith export`, the object of `etcdctl get -w
- *             json`, or the array of `consul kv export`. The first bytes only suggest the format,
- *             and every entry must have its shape. It holds one line or entry in memory at a time,
- *             and never rewinds the input.
+ * Role:       Reads the formats of import_format.h. It holds one line or entry of JSON in memory at
+ *             a time, but all of an .env file, and never rewinds the input.
  * Thread:     one.
  */
 
@@ -12,7 +10,9 @@
 
 #include <stdio.h>
 
-#include "import_row.h"
+#include "../../http/syntax/json.h"
+#include "import_format.h"
+#include "trilith/base/config_file.h"
 
 /* The largest value fits even if each byte is written as \u0000. */
 #define IMPORT_ITEM_BYTES_MAX (16u * 1024u * 1024u)
@@ -20,30 +20,40 @@
 #define IMPORT_COPY_BYTES_MAX (2 * IMPORT_ITEM_BYTES_MAX)
 #define IMPORT_BUFFER_BYTES 16384u
 
-enum import_format { IMPORT_LINES, IMPORT_ETCD, IMPORT_CONSUL, IMPORT_UNKNOWN };
-
 struct import_input {
-    FILE *in;   /* borrowed */
-    FILE *copy; /* borrowed; the file that gets every byte that is read, or NULL */
-    enum import_format format;
-    uint64_t position;      /* the number of the last line or entry read, from 1 */
-    uint32_t missing_count; /* the number of tablets that the export lacks */
-    uint64_t leases_count;  /* the rows that had a lease in etcd */
-    uint64_t values_count;  /* the rows of etcd or Consul that had a value */
-    uint64_t flags_count;   /* the rows that had flags in Consul */
+    FILE *in;                  /* borrowed */
+    FILE *copy;                /* borrowed; the file that gets every byte that is read, or NULL */
+    enum import_format format; /* A detected format may change with the first entries. */
+    uint64_t position;         /* the number of the last line or entry read, from 1 */
+    uint32_t missing_count;    /* the number of tablets that the export lacks */
+    uint64_t leases_count;     /* the rows that had a lease */
+    uint64_t values_count;     /* the rows of etcd or Consul that had a value */
+    uint64_t flags_count;      /* the rows that had flags in Consul */
     /* The remaining fields are private. */
+    char refusal[IMPORT_REASON_BYTES]; /* why the format is IMPORT_UNKNOWN */
+    const char *encoding_error;        /* NULL unless the input is UTF-16 or UTF-32 */
+    bool is_chosen;                    /* true if the user has named the format */
+    uint64_t entries_count;            /* the lines or entries with a key */
+    uint64_t encoded_count; /* the first entries of an array, as far as they look like etcd's */
     uint8_t buffer[IMPORT_BUFFER_BYTES]; /* the last block that was read */
     size_t buffer_count;
-    size_t buffer_at;    /* the index of the next byte */
-    size_t copied_bytes; /* the bytes that were copied since the last line or entry */
-    int next;            /* the next byte, or EOF */
-    struct strbuf item;  /* the current line or JSON value */
-    bool is_too_long;    /* true if the item was cut at IMPORT_ITEM_BYTES_MAX */
-    bool is_in_object;   /* true after the opening brace of etcd's object */
-    bool is_in_array;    /* true while inside the array of entries */
-    bool is_first;       /* true before the array's first entry */
-    bool has_more;       /* true if etcd has more keys than it returned */
-    struct strbuf scope; /* the partition and namespace of Consul's first entry */
+    size_t buffer_at;             /* the index of the next byte */
+    size_t copied_bytes;          /* the bytes that were copied since the last line or entry */
+    int next;                     /* the next byte, or EOF */
+    struct strbuf item;           /* the current line or JSON value */
+    struct json_place item_place; /* where the item begins */
+    struct json_place place;      /* the place of buffer[place_at] */
+    size_t place_at;
+    bool is_indented;       /* true if the objects of the lines may have line ends inside */
+    bool is_too_long;       /* true if the item was cut at IMPORT_ITEM_BYTES_MAX */
+    bool is_begun;          /* true after the first bracket, or when an .env file has been read */
+    bool is_in_list;        /* true inside the array of entries, or the object of keys */
+    bool is_first;          /* true before the list's first entry */
+    bool has_parsed_entry;  /* true after the first entry that was not too long */
+    bool has_more;          /* true if etcd has more keys than it returned */
+    struct strbuf name;     /* the name of the current member of an object of keys */
+    struct strbuf scope;    /* the partition and namespace of Consul's first entry */
+    struct config_file env; /* reads `item` */
 };
 
 enum import_step {
@@ -56,7 +66,7 @@ enum import_step {
 /* `copy` may be NULL. The caller checks it for write errors. */
 void import_input_init(struct import_input *input, FILE *in, FILE *copy);
 /* Chooses the format before the first row is read. `path` is the name of the file, and `format` is
- * the text of --format, or NULL. Returns false, with a reason, if no format has that name. */
+ * the text of --format, or NULL to detect the format. Returns false, with a reason, if no format has that name. */
 bool import_input_choose(struct import_input *input, const char *path, const char *format,
                          char out_reason[IMPORT_REASON_BYTES]);
 void import_input_deinit(struct import_input *input);

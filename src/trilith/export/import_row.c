@@ -16,6 +16,7 @@
 #include "../../http/syntax/json.h"
 #include "../../http/syntax/json_reader.h"
 #include "../../http/syntax/parse.h"
+#include "trilith/base/alloc.h"
 #include "trilith/wire/lease.h"
 #include "trilith/wire/row.h"
 
@@ -29,13 +30,19 @@
 #define KVS_VALUE_BYTES_MAX (1536u * 1024u)
 #define KVS_CONTENT_TYPE "text/plain; charset=utf-8"
 
-static const char *const line_names[IMPORT_MEMBERS_COUNT] = {
+/* The members that `scan -o json` has beyond those of an export. */
+enum { SCAN_REVISION = IMPORT_MEMBERS_COUNT, SCAN_VERSION, SCAN_LEASE, LINE_MEMBERS_COUNT };
+
+static const char *const line_names[LINE_MEMBERS_COUNT] = {
     [IMPORT_KEY] = "key",
     [IMPORT_KEY_ENCODING] = "key_encoding",
     [IMPORT_VALUE] = "value",
     [IMPORT_ENCODING] = "encoding",
     [IMPORT_CONTENT_TYPE] = "content_type",
     [IMPORT_TTL] = "ttl",
+    [SCAN_REVISION] = "revision",
+    [SCAN_VERSION] = "version",
+    [SCAN_LEASE] = "lease",
 };
 
 static void add(struct strbuf *text, const char *string)
@@ -57,8 +64,9 @@ static enum import_kind too_large(char reason[IMPORT_REASON_BYTES], const char *
 
 static enum import_kind wrong_members(char reason[IMPORT_REASON_BYTES])
 {
-    return damaged(reason, "expected the strings key and value, and optionally key_encoding and "
-                           "encoding (utf-8 or base64), a printable content_type and a ttl");
+    return damaged(reason, "expected an object with key and value, and optionally key_encoding and "
+                           "encoding (utf-8 or base64), a printable content_type and a ttl, but no "
+                           "other member, and none twice");
 }
 
 bool import_find_members(struct bytes text, const char *const *names, size_t names_count,
@@ -154,18 +162,53 @@ static char *join_members(const struct bytes *members, size_t first, size_t end)
     return (char *)text.data;
 }
 
-static enum import_kind parse_end(const json_t *object, struct import_end *out_end, char *reason)
+/* Returns UTF-8 text as a JSON string, which the caller frees. */
+static char *quote(struct bytes text)
 {
-    const json_t *keys = json_object_get(object, "keys");
-    const json_t *missing = json_object_get(object, "missing_tablets");
-    size_t known_count = missing != NULL ? 2 : 1;
-    if (!json_is_integer(keys) || json_integer_value(keys) < 0 ||
-        (missing != NULL && !json_is_array(missing)) || json_object_size(object) != known_count) {
+    json_t *string = json_stringn_nocheck((const char *)text.data, text.count);
+    char *quoted = json_dumps(string, JSON_ENCODE_ANY);
+    TL_ASSERT(quoted != NULL);
+    json_decref(string);
+    return quoted;
+}
+
+/* Returns a JSON value as a JSON string, which the caller frees. A CR in the value is part of a
+ * line end, and is dropped, so that the value does not depend on the system that saved the file. */
+static char *quote_json(struct bytes value)
+{
+    struct strbuf text = {.count = 0};
+    for (size_t i = 0; i < value.count; i++) {
+        if (value.data[i] != '\r') strbuf_add_byte(&text, value.data[i]);
+    }
+    char *quoted = quote(strbuf_bytes(&text));
+    strbuf_clear(&text);
+    return quoted;
+}
+
+static enum import_kind parse_end(struct bytes line, struct import_end *out_end, char *reason)
+{
+    enum { KEYS, MISSING, COUNT };
+    static const char *const names[COUNT] = {"keys", "missing_tablets"};
+    struct bytes members[COUNT];
+    bool has_only_names = import_find_members(line, names, COUNT, members);
+    if (members[KEYS].count == 0) return wrong_members(reason);
+
+    *out_end = (struct import_end){.keys_count = 0};
+    if (!has_only_names || !parse_u64(members[KEYS], &out_end->keys_count) ||
+        (members[MISSING].count > 0 && members[MISSING].data[0] != '[')) {
         return damaged(reason, "expected {\"keys\":N}, the last line of an export");
     }
-    *out_end = (struct import_end){.keys_count = (uint64_t)json_integer_value(keys),
-                                   .missing_count = (uint32_t)json_array_size(missing)};
+    if (members[MISSING].count == 0) return IMPORT_END;
+
+    struct json_reader reader = json_reader_make(members[MISSING]);
+    for (json_reader_enter(&reader); json_reader_more(&reader); json_reader_skip(&reader))
+        out_end->missing_count++;
     return IMPORT_END;
+}
+
+static void measure_json(struct import_row *row)
+{
+    row->json_bytes = KEY_TIMES * strlen(row->key_json) + strlen(row->value_json) + FIXED_BYTES;
 }
 
 static enum import_kind parse_row(const struct bytes *members, struct import_row *row, char *reason)
@@ -187,9 +230,10 @@ static enum import_kind parse_row(const struct bytes *members, struct import_row
     row->key = decode(members[IMPORT_KEY], members[IMPORT_KEY_ENCODING]);
     row->value = decode(members[IMPORT_VALUE], members[IMPORT_ENCODING]);
     if (row->key.data == NULL || row->key.count == 0) {
-        return damaged(reason, "its key is missing, empty or malformed");
+        return damaged(reason, "its key is missing, empty, not a string, or malformed base64");
     }
-    if (row->value.data == NULL) return damaged(reason, "its value is missing or malformed");
+    if (row->value.data == NULL)
+        return damaged(reason, "its value is missing, or malformed base64");
     if (row->key.count > KEY_BYTES_MAX) {
         return too_large(reason, "the key is longer than 4096 bytes");
     }
@@ -199,7 +243,7 @@ static enum import_kind parse_row(const struct bytes *members, struct import_row
 
     row->key_json = join_members(members, IMPORT_KEY, IMPORT_VALUE);
     row->value_json = join_members(members, IMPORT_VALUE, IMPORT_MEMBERS_COUNT);
-    row->json_bytes = KEY_TIMES * strlen(row->key_json) + strlen(row->value_json) + FIXED_BYTES;
+    measure_json(row);
     return IMPORT_ROW;
 }
 
@@ -207,42 +251,83 @@ enum import_kind import_row_of_members(const struct bytes members[IMPORT_MEMBERS
                                        struct import_row *out_row,
                                        char out_reason[IMPORT_REASON_BYTES])
 {
-    *out_row = (struct import_row){.position = 0};
-    enum import_kind kind = parse_row(members, out_row, out_reason);
+    struct bytes value = members[IMPORT_VALUE];
+    bool is_json = value.count > 0 && !import_is_string(value);
+    *out_row = (struct import_row){.is_foreign = is_json};
+    if (is_json && is_base64(members[IMPORT_ENCODING]))
+        return damaged(out_reason, "its encoding is base64, but its value is not a string");
+
+    char *quoted = is_json ? quote_json(value) : NULL;
+    struct bytes strings[IMPORT_MEMBERS_COUNT];
+    memcpy(strings, members, sizeof strings);
+    if (is_json) strings[IMPORT_VALUE] = bytes_of(quoted);
+    enum import_kind kind = parse_row(strings, out_row, out_reason);
     if (kind != IMPORT_ROW) import_row_clear(out_row);
+    free(quoted);
+    return kind;
+}
+
+enum import_kind import_row_of_text(struct bytes key, struct bytes value,
+                                    struct import_row *out_row,
+                                    char out_reason[IMPORT_REASON_BYTES])
+{
+    char *key_json = quote(key);
+    char *value_json = quote(value);
+    const struct bytes members[IMPORT_MEMBERS_COUNT] = {
+        [IMPORT_KEY] = bytes_of(key_json), [IMPORT_VALUE] = bytes_of(value_json)};
+    enum import_kind kind = import_row_of_members(members, out_row, out_reason);
+    free(key_json);
+    free(value_json);
     return kind;
 }
 
 enum import_kind import_row_parse(const char *line, size_t line_bytes, struct import_row *out_row,
                                   struct import_end *out_end, char out_reason[IMPORT_REASON_BYTES])
 {
-    struct bytes members[IMPORT_MEMBERS_COUNT];
-    if (import_find_members(bytes_make(line, line_bytes), line_names, IMPORT_MEMBERS_COUNT,
-                            members)) {
-        return import_row_of_members(members, out_row, out_reason);
+    const struct bytes text = bytes_make(line, line_bytes);
+    struct bytes members[LINE_MEMBERS_COUNT];
+    *out_row = (struct import_row){.position = 0};
+    if (!import_find_members(text, line_names, LINE_MEMBERS_COUNT, members))
+        return parse_end(text, out_end, out_reason);
+
+    /* Entries of etcd also have a version or a lease, and their keys are in base64. */
+    bool is_scan = members[SCAN_REVISION].count > 0;
+    bool is_leased = members[SCAN_LEASE].count > 0;
+    if (!is_scan && (is_leased || members[SCAN_VERSION].count > 0))
+        return wrong_members(out_reason);
+
+    if (is_leased) members[IMPORT_TTL] = bytes_of(""); /* --leased keep makes the key permanent. */
+    enum import_kind kind = import_row_of_members(members, out_row, out_reason);
+    out_row->is_leased = is_leased;
+    out_row->is_foreign |= is_scan;
+    return kind;
+}
+
+bool import_row_add_prefix(struct import_row *row, struct bytes prefix,
+                           char out_reason[IMPORT_REASON_BYTES])
+{
+    size_t count = prefix.count + row->key.count;
+    if (count > KEY_BYTES_MAX) {
+        import_row_clear(row);
+        (void)too_large(out_reason, "the key with its prefix is longer than 4096 bytes");
+        return false;
     }
 
-    json_error_t error;
-    json_t *object = json_loadb(line, line_bytes, JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES, &error);
-    enum import_kind kind;
-    *out_row = (struct import_row){.position = 0};
-    if (json_is_too_deep(bytes_make(line, line_bytes), JSON_DEPTH_MAX)) {
-        kind = damaged(out_reason, "it " JSON_TOO_DEEP);
-    } else if (object == NULL) {
-        /* Jansson's text would quote the input, which may have escapes for a terminal. */
-        bool is_duplicate = json_error_code(&error) == json_error_duplicate_key;
-        (void)snprintf(out_reason, IMPORT_REASON_BYTES, "it %s at byte %d",
-                       is_duplicate ? "repeats a member" : "is not valid JSON", error.position);
-        kind = IMPORT_DAMAGED;
-    } else if (!json_is_object(object)) {
-        kind = damaged(out_reason, "it is not a JSON object");
-    } else if (json_object_get(object, "keys") != NULL) {
-        kind = parse_end(object, out_end, out_reason);
-    } else {
-        kind = wrong_members(out_reason);
-    }
+    uint8_t *key = xcalloc(count + 1, 1);
+    memcpy(key, prefix.data, prefix.count);
+    memcpy(key + prefix.count, row->key.data, row->key.count);
+    free(row->key.data);
+    row->key = (struct cli_bytes){
+        .data = key, .count = count, .is_text = utf8_is_valid(bytes_make(key, count))};
+
+    json_t *object = json_object();
+    cli_encode(object, "key", "key_encoding", key, count);
+    free(row->key_json);
+    row->key_json = json_dumps(object, JSON_COMPACT | JSON_EMBED);
+    TL_ASSERT(row->key_json != NULL);
     json_decref(object);
-    return kind;
+    measure_json(row);
+    return true;
 }
 
 bool import_row_of_result(struct bytes result, struct import_row *out_row)
@@ -338,6 +423,15 @@ void import_row_make_txn(const struct import_row *rows, size_t rows_count, struc
     add(out_json, "],\"then\":[");
     add_list(out_json, rows, rows_count, LIST_PUTS);
     add(out_json, "],\"else\":[");
+    add_list(out_json, rows, rows_count, LIST_GETS);
+    add(out_json, "]}");
+}
+
+void import_row_make_reads(const struct import_row *rows, size_t rows_count,
+                           struct strbuf *out_json)
+{
+    strbuf_cut(out_json, 0);
+    add(out_json, "{\"then\":[");
     add_list(out_json, rows, rows_count, LIST_GETS);
     add(out_json, "]}");
 }

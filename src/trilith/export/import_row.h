@@ -1,7 +1,7 @@
 /* import_row.h - parses a line of an export, and builds the requests that import it.
  *
- * Role:       Parses lines in the format of `trilith export`, and builds the
- *             transactions that write their keys.
+ * Role:       Parses lines in the format of `trilith export` or `trilith scan -o json`, and builds
+ *             the transactions that write their keys.
  * Thread:     one for each row.
  */
 
@@ -11,7 +11,7 @@
 #include "../common/cli.h"
 #include "trilith/base/strbuf.h"
 
-#define IMPORT_REASON_BYTES 256u
+#define IMPORT_REASON_BYTES 512u
 
 struct import_row {
     uint64_t position; /* the number of the row's line or entry in the input */
@@ -24,7 +24,8 @@ struct import_row {
     size_t json_bytes;  /* an upper bound on the row's size in a transaction */
     uint64_t revision;  /* the key's expected revision in the cluster; 0 if absent */
     bool is_key_only;   /* true if etcd gave no value: an empty value, or --keys-only */
-    bool is_leased;     /* true if the key has a lease in etcd */
+    bool is_leased;     /* true if the key has a lease in etcd, or in a scan */
+    bool is_foreign;    /* true if the line has something that an export never has */
     bool may_be_equal;  /* true if the key has the row's value, but may have an expiry */
     bool is_settled;    /* true if the row needs no further request */
     bool is_in_doubt;   /* true if a write of the row has had an unknown outcome */
@@ -43,7 +44,7 @@ enum import_kind {
     IMPORT_DAMAGED
 };
 /* Parses one line of an export. With IMPORT_ROW the caller owns *out_row, with IMPORT_END *out_end
- * is set, and otherwise out_reason says what is wrong. */
+ * is set, and otherwise out_reason says what is wrong, provided that the line is valid JSON. */
 enum import_kind import_row_parse(const char *line, size_t line_bytes, struct import_row *out_row,
                                   struct import_end *out_end, char out_reason[IMPORT_REASON_BYTES]);
 
@@ -63,10 +64,19 @@ bool import_find_members(struct bytes text, const char *const *names, size_t nam
                          struct bytes *out_members);
 /* Returns whether a member that import_find_members() has looked for is a string. */
 bool import_is_string(struct bytes member);
-/* Makes a row from the JSON texts of a line's members. Never returns IMPORT_END. */
+/* Makes a row from the JSON texts of a line's members. A value that is not a string is stored as it
+ * is written. Never returns IMPORT_END. */
 enum import_kind import_row_of_members(const struct bytes members[IMPORT_MEMBERS_COUNT],
                                        struct import_row *out_row,
                                        char out_reason[IMPORT_REASON_BYTES]);
+/* Makes a row from a key and a value that are valid UTF-8. Never returns IMPORT_END. */
+enum import_kind import_row_of_text(struct bytes key, struct bytes value,
+                                    struct import_row *out_row,
+                                    char out_reason[IMPORT_REASON_BYTES]);
+/* Puts the prefix before the row's key. Returns false, after it has cleared the row, if the key
+ * becomes too long. */
+bool import_row_add_prefix(struct import_row *row, struct bytes prefix,
+                           char out_reason[IMPORT_REASON_BYTES]);
 /* Makes a row with the value, the content type and the revision in the JSON result of a
  * transaction's get. Returns false if the result has no value, because the key is absent. */
 bool import_row_of_result(struct bytes result, struct import_row *out_row);
@@ -86,6 +96,9 @@ void import_row_make_form(const struct import_row *row, struct strbuf *out_form)
 /* Builds a transaction that writes the unsettled rows if all their keys have the expected
  * revisions, and otherwise reads the keys. */
 void import_row_make_txn(const struct import_row *rows, size_t rows_count, struct strbuf *out_json);
+/* Builds a transaction that only reads the keys of the unsettled rows. */
+void import_row_make_reads(const struct import_row *rows, size_t rows_count,
+                           struct strbuf *out_json);
 
 /* Returns whether a content type is not empty, and is safe in an HTTP header. */
 bool import_accepts_content_type(struct bytes type);

@@ -286,7 +286,7 @@ def test_import_of_an_incomplete_file_fails(cluster):
         (row % 1 + end, "line 2 counts 2 keys, but 1 lines are before it"),
         (row % 1 + row % 2 + end + row % 3, "line 3 ends the export, but more follows"),
         (row % 1 + row % 2, "the file ends after line 2"),
-        (row % 1 + (row % 2)[:-9], "the file is cut off in line 2"),
+        (row % 1 + (row % 2)[:-9], "at line 2, column 24: it is cut off"),
     )
     node = cluster.nodes[0]
     for text, message in cases:
@@ -311,7 +311,6 @@ def foreign_inputs():
         "last line": lines + '}\n{"keys":301}\n',
         "last entry of Consul": json.dumps(consul + etcd[:1]),
         "last entry of etcd": json.dumps({"kvs": etcd + consul[:1]}),
-        "other object": json.dumps({"count": 300, "items": bare}),
     }
 
 
@@ -324,7 +323,10 @@ def test_import_of_another_format_writes_nothing(new_cluster):
         for source in (path, "-"):
             done = run_trilith(cluster.nodes, "import", source, input=text.encode())
             assert trilith(cluster.nodes, "scan", "--count").stdout == b"0\n", name
-            assert done.returncode == 1 and b"consul kv export  " in done.stderr, (name, done)
+            assert done.returncode == 1 and b"These formats are accepted" in done.stderr, (
+                name,
+                done,
+            )
 
 
 @pytest.mark.needs("jq")
@@ -332,7 +334,6 @@ def test_suggested_conversions_work(new_cluster):
     cluster = new_cluster(1)
     inputs = (
         json.dumps([{"key": encode(b"a"), "mod_revision": 2, "value": encode(b"1")}]),
-        json.dumps({"b": "2"}),
         '{"key":"c","value":"3"}\n{"key":"d","val',
     )
     for i, text in enumerate(inputs):
@@ -340,7 +341,7 @@ def test_suggested_conversions_work(new_cluster):
         command = re.findall(r"^  (jq .*)", advice, re.MULTILINE)[i]
         converted = subprocess.check_output(command, shell=True, input=text.encode())
         trilith(cluster.nodes, "import", "-", text=converted)
-    assert trilith(cluster.nodes, "scan").stdout == b"a\t1\nb\t2\nc\t3\n"
+    assert trilith(cluster.nodes, "scan").stdout == b"a\t1\nc\t3\n"
 
 
 def test_only_a_pipe_needs_a_temporary_file(cluster):

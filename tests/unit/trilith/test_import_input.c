@@ -1,4 +1,4 @@
-/* Tests of reading the import command's three input formats, including damaged and truncated
+/* Tests of reading the import command's input formats, including damaged and truncated
  * input. */
 
 #include <stdlib.h>
@@ -21,6 +21,8 @@ static const char consul[] =
 
 static struct import_input input;
 static char reason[IMPORT_REASON_BYTES];
+static const char *path = "-";
+static const char *format; /* the text of --format */
 
 /* Parses import input and returns a trace: "KEY=VALUE " for each row, "!POSITION " for each refused
  * row, and finally "end" or "failed". */
@@ -31,6 +33,7 @@ static const char *read_all(const char *text, size_t count)
     FILE *out = fmemopen(trace, sizeof trace, "w");
     cr_assert(in != NULL && out != NULL);
     import_input_init(&input, in, NULL);
+    cr_assert(import_input_choose(&input, path, format, reason));
     enum import_step step;
     struct import_row row;
     while ((step = import_input_next(&input, &row, reason)) <= IMPORT_STEP_REFUSED) {
@@ -82,8 +85,8 @@ Test(import_input, an_entry_of_another_shape_ends_the_input)
 {
     expect("[{\"key\":\"YQ==\",\"create_revision\":2,\"mod_revision\":2,\"version\":1,\"value\":"
            "\"Yg==\"}]",
-           "failed", "entry 1 is not in the format of consul");
-    expect("[{\"key\":\"YQ==\",\"value\":\"Yg==\"}]", "failed", "expected key, flags and value");
+           "failed", "entry 1 cannot be imported");
+    expect("[{\"key\":\"YQ==\",\"value\":\"Yg==\"}]", "YQ===Yg== failed", "--format array");
     expect("[{\"key\":\"a\",\"flags\":0,\"value\":\"\",\"ttl\":5}]", "failed",
            "expected key, flags and value");
     expect("[{\"key\":\"a\",\"flags\":0,\"value\":\"?\"}]", "failed", "its value is");
@@ -91,15 +94,120 @@ Test(import_input, an_entry_of_another_shape_ends_the_input)
     expect("{\"kvs\":[{\"key\":\"abcd\",\"flags\":0,\"value\":\"\"}]}", "failed",
            "entry 1 is not in the format of etcdctl");
     expect("{\"kvs\":[{\"key\":\"YQ==\"},{\"key\":\"a\"}]}", "a= failed", "its key is");
-    expect("{\"count\":1,\"items\":[{\"key\":\"a\"}]}", "failed", "only the members");
+    expect("{\"kvs\":[],\"items\":[{\"key\":\"a\"}]}", "failed", "only the members");
     expect("{\"key\":\"YQ==\",\"value\":\"Yg==\",\"version\":1}\n{\"keys\":1}", "failed",
-           "line 1 is not in the format of trilith");
-    expect("{\"key\":\"a\",\"value\":\"b\"}\n\n{\"keys\":2}", "a=b failed", "line 2 is not");
+           "line 1 cannot be imported");
+    expect("{\"key\":\"a\",\"value\":\"b\"}\n\n[]\n", "a=b failed", "line 3 cannot be");
+}
+
+Test(import_input, json_values_are_stored_as_written)
+{
+    expect(
+        "{\"a\":1.10,\"b\":1e999,\"c\":null,\"d\":\"\\u00e9\",\"e\\/\":[1, {\r\n\"f\":\"\\r\"}]}",
+        "a=1.10 b=1e999 c=null d=\xc3\xa9 e/=[1, {\n\"f\":\"\\r\"}] end", NULL);
+    expect("[{\"key\":\"a\",\"value\":true},{\"value\":99999999999999999999,\"key\":\"b\"}]",
+           "a=true b=99999999999999999999 end", NULL);
+    expect("{}", "end", NULL);
+}
+
+Test(import_input, lines_need_a_last_line_if_they_may_be_an_export)
+{
+    static const char plain[] = "{\"key\":\"a\",\"value\":\"1\"}\n";
+    static const char number[] = "{\"key\":\"a\",\"value\":1}\n";
+    expect(plain, "a=1 failed", "--format lines");
+    expect(number, "a=1 end", NULL);
+    expect("{\"key\":\"a\",\"value\":\"1\",\"revision\":2,\"version\":1,\"lease\":\"7\"}",
+           "a=1 end", NULL);
+    cr_assert_eq(input.leases_count, 1);
+    expect("{\"key\":\"a\",\"revision\":2,\"version\":1}", "failed", "its value is missing");
+
+    format = "lines";
+    expect(plain, "a=1 end", NULL);
+    expect("{\"key\":\"a\",\"value\":\"1\"}\n{\"keys\":2}", "a=1 failed", "counts 2 keys");
+    format = "export";
+    expect(number, "a=1 failed", "cut off");
+}
+
+Test(import_input, an_object_is_told_from_the_other_formats)
+{
+    expect("{\"count\":3}", "count=3 end", NULL);
+    expect("{\"header\":{\"a\":1}}", "header={\"a\":1} end", NULL);
+    expect("{\"ttl\":5,\"a\":{\"key\":1,\"value\":2}}", "ttl=5 a={\"key\":1,\"value\":2} end",
+           NULL);
+    expect("{\"name\":1,\"value\":2}\n{\"name\":3}", "name=1 value=2 failed", "a second object");
+
+    static const char *const ambiguous[] = {"{\"id\":1,\"key\":\"a\",\"value\":2}", "{\"keys\":3}",
+                                            "{\"Key\":1,\"Value\":2}", "{\"key\":1}",
+                                            "{\"kvs\":1}"};
+    for (size_t i = 0; i < TL_COUNT_OF(ambiguous); i++)
+        expect(ambiguous[i], "failed", "--format object");
+    format = "object";
+    expect(ambiguous[0], "id=1 key=a value=2 end", NULL);
+    expect("[]", "failed", "has a JSON object at line 1, column 1");
+}
+
+Test(import_input, files_of_windows_and_of_editors_are_read)
+{
+    static const char *const texts[] = {
+        "\r\n{\"key\":\"a\",\"value\":\"1\"}\r\n \r\n{\"keys\":1}\r\n\r\n",
+        "{\r\n \"key\": \"a\",\r\n \"value\": \"1\"\r\n}\r\n{\r\n \"keys\": 1\r\n}\r\n",
+        "\r\n[\r\n{\"key\":\"a\",\"value\":\"1\"}\r\n\r\n]\r\n", "{\r\n\"a\": 1\r\n}\r\n",
+        "\r\n# one\r\nexport a=1\r\n\r\n"};
+    for (size_t i = 0; i < TL_COUNT_OF(texts); i++) {
+        char marked[128];
+        (void)snprintf(marked, sizeof marked, "\xef\xbb\xbf%s", texts[i]);
+        expect(texts[i], "a=1 end", NULL);
+        expect(marked, "a=1 end", NULL);
+    }
+}
+
+Test(import_input, an_error_in_json_has_its_position)
+{
+    expect("\xef\xbb\xbf{\"\xc3\xa9\":1,}", "\xc3\xa9=1 failed", "line 1, column 7: nothing");
+    expect("{\n\"a\": [1,\n 2 3]}", "failed", "not valid JSON at line 3, column 4");
+    expect("{\n a: 1}", "failed", "line 2, column 2: expected a name in double quotes");
+    expect("{\"a\":1\n \"b\":2}", "a=1 failed", "line 2, column 2: expected a comma");
+    expect("// note\n{}", "failed", "line 1, column 1: JSON has no comments");
+    expect("{\"key\":\"a\",\"value\":1}\n\n {'key'", "a=1 failed", "line 3, column 3: strings");
+    expect("{\"a\":\"\xe9\"}", "failed", "not UTF-8 at line 1, column 7");
+    expect("{\"a\":\"\\ud800\"}", "failed", "half of a surrogate pair");
+
+    char *text;
+    cr_assert_gt(asprintf(&text, "{\n%*s!", (int)IMPORT_BUFFER_BYTES * 2, ""), 0);
+    expect(text, "failed", "line 2, column 32769");
+    free(text);
+}
+
+Test(import_input, an_env_file_is_read)
+{
+    expect("A=1 # note\nB = \"x\\ny \n#z\"\nexport c.d='$e\\'\nF=\nG=#fff\n",
+           "A=1 B=x\ny \n#z c.d=$e\\ F= G=#fff end", NULL);
+    expect("A=1\n\nB=${A}\n", "A=1 failed", "line 3: B: $ is not expanded");
+    expect("A=\"`id`\"\n", "failed", "` is not expanded");
+    expect("A=\"C:\\temp\"\n", "failed", "single quotes");
+    expect("A=\"1\nB=2\n", "failed", "line 1: A: the closing quote is missing");
+    expect("A=1\\\n2\n", "failed", "does not continue");
+    expect("A=\xe9\n", "failed", "not UTF-8");
+    path = "app.env";
+    expect("A: 1\n", "failed", "line 1: expected NAME=VALUE");
+}
+
+Test(import_input, other_formats_are_refused_by_name)
+{
+    expect("# note\na: b=c\n", "failed", "YAML is not read");
+    expect("---\n", "failed", "YAML is not read");
+    expect("key;value\n", "failed", "CSV is not read");
+    expect("\xff\xfe{", "failed", "UTF-16");
+    expect(" \n", "failed", "it is empty");
+    path = "table.CSV";
+    expect("sep=;\n", "failed", "CSV is not read");
 }
 
 Test(import_input, every_truncation_is_detected)
 {
-    const char *const texts[] = {etcd, consul, "{\"key\":\"a\",\"value\":\"b\"}\n{\"keys\":1}\n"};
+    const char *const texts[] = {etcd, consul, "[{\"key\":\"a\",\"value\":12}]\n",
+                                 "{\"a\":12,\"b\":[{}]}\n",
+                                 "{\"key\":\"a\",\"value\":\"b\"}\n{\"keys\":1}\n"};
     for (size_t i = 0; i < TL_COUNT_OF(texts); i++) {
         for (size_t count = 1; count < strlen(texts[i]) - 1; count++) {
             const char *trace = read_all(texts[i], count);
@@ -114,10 +222,10 @@ Test(import_input, a_broken_structure_ends_the_input)
     expect("a\nb\n", "failed", "the format is unknown");
     expect("[][]", "failed", "expected the end of the file");
     expect("[{\"key\":\"a\",\"flags\":0,\"value\":\"\"}{}]", "a= failed",
-           "malformed after 1 entries");
+           "column 34: expected a comma or ]");
     expect("[{\"key\":\"a\",\"flags\":0,\"value\":\"\"},]", "a= failed",
-           "expected a complete entry");
-    expect("{\"kvs\":1}", "failed", "expected the array kvs");
+           "column 34: nothing follows this comma");
+    expect("{\"kvs\":1}", "failed", "has a JSON array at line 1, column 8");
     expect("{\"header\":{} \"kvs\":[]}", "failed", "expected a comma or }");
     expect("{\"keys\":1}\n", "failed", "line 1 counts 1 keys, but 0 lines");
     expect("{\"keys\":0}\n{\"keys\":0}\n", "failed", "more follows");

@@ -66,11 +66,11 @@ Test(import_row, what_is_no_row_is_refused)
         "{\"value\":\"a\"}",
         "{\"key\":\"\",\"value\":\"a\"}",
         "{\"key\":1,\"value\":\"a\"}",
-        "{\"key\":\"a\",\"value\":{}}",
+        "{\"key\":\"a\",\"value\":1234,\"encoding\":\"base64\"}",
         "{\"key\":\"a\",\"value\":\"b\"",
         "{\"key\":\"a\",\"value\":\"b\"}{}",
         "{\"key\":\"a\",\"key\":\"a\",\"value\":\"b\"}",
-        "{\"key\":\"a\",\"value\":\"b\",\"revision\":1}",
+        "{\"key\":\"a\",\"value\":\"b\",\"version\":1}",
         "{\"key\":\"a\",\"value\":\"\xff\"}",
         "{\"key\":\"a\",\"value\":\"b\",\"encoding\":\"base32\"}",
         "{\"key\":\"a\",\"value\":\"b\",\"encoding\":\"base64\"}",
@@ -182,6 +182,27 @@ Test(import_row, a_transaction_writes_what_is_not_settled)
     cr_assert_leq(json.count, rows[0].json_bytes + rows[1].json_bytes + rows[2].json_bytes);
     for (size_t i = 0; i < 3; i++) import_row_clear(&rows[i]);
     strbuf_clear(&json);
+}
+
+Test(import_row, a_prefix_is_put_before_the_key)
+{
+    char reason[IMPORT_REASON_BYTES];
+    struct import_row row = row_of("{\"key\":\"/w==\",\"key_encoding\":\"base64\",\"value\":\"\"}");
+    cr_assert(import_row_add_prefix(&row, bytes_of("a/"), reason));
+    expect_bytes(&row.key, "a/\xff", 3);
+    cr_assert_str_eq(row.key_json, "\"key\":\"YS//\",\"key_encoding\":\"base64\"");
+    import_row_clear(&row);
+
+    char prefix[4094];
+    memset(prefix, '"', sizeof prefix);
+    row = row_of("{\"key\":\"ab\",\"value\":\"\"}");
+    cr_assert(import_row_add_prefix(&row, bytes_make(prefix, sizeof prefix), reason));
+    struct strbuf json = {.count = 0};
+    import_row_make_txn(&row, 1, &json);
+    cr_assert_leq(json.count, row.json_bytes);
+    strbuf_clear(&json);
+    cr_assert_not(import_row_add_prefix(&row, bytes_of("a"), reason));
+    cr_assert_null(row.key.data);
 }
 
 Test(import_row, only_what_kvs_stores_is_sent_there)
