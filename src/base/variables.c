@@ -9,8 +9,8 @@
 
 static const char *const names[] = {
     /* The command line and scripts/lab use these. */
-    "ALLOW_PLAIN_TOKEN", "CA", "CLIENT_CERT", "CLIENT_KEY", "ENDPOINTS", "FENCE", "SHELL_HISTORY",
-    "TOKEN_FILE", "BUILD", "LAB",
+    "ALLOW_PLAIN_TOKEN", "CA", "CLIENT_CERT", "CLIENT_KEY", "ENDPOINTS", "FENCE", "GENERATION",
+    "SHELL_HISTORY", "TOKEN_FILE", "BUILD", "LAB",
     /* These are the options of trilithd. */
     OPTION_TABLE_EACH(ID_TEXT)};
 

@@ -1,5 +1,368 @@
-#include "../common/cli.h"
+/* mirror.c - the verb mirror: keeps a directory equal to a prefix, and runs a command after each
+ * switch to a new generation.
+ *
+ *   read the prefix --> tree in memory --publish--> directory --reload--> command
+ *                           ^
+ *   watch from that state --+
+ *
+ * Each of the three tasks is repeated after its own failures, so none of them blocks another. The
+ * tree always equals one state of the prefix. Within one Raft group, a line of the watch is a whole
+ * commit, so the cluster sends only the changes. Across tablets it is not, so a line only tells
+ * that the prefix has to be read again, at a checkpoint.
+ */
+
+#include <signal.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "../archive/pipeline.h"
+#include "../common/report.h"
+#include "mirror_dir.h"
+#include "program.h"
+#include "trilith/base/alloc.h"
+#include "trilith/base/clock.h"
+#include "trilith/base/utf8.h"
+
+#define NEVER UINT64_MAX
+#define PAUSE_MS_MIN 250u
+#define OUTAGE_PAUSE_MS_MAX 1000u /* short, because the client pauses between its attempts too */
+#define ERROR_PAUSE_MS_MAX 15000u
+#define RELOAD_PAUSE_MS_MAX 60000u
+#define RELOAD_MS_MAX 300000u /* the time after which a following mirror ends the command */
+/* Events that arrive this soon after the start of a watch may be the first of many that have
+ * accumulated while the mirror was busy. */
+#define BACKLOG_MS 200u
+
+/* The time of the next attempt of a task. All zeros means at once. */
+struct schedule {
+    uint64_t due_ms;
+    uint32_t pause_ms; /* the last pause after a failure, or 0 */
+};
+
+struct mirror {
+    struct cli *cli;
+    bool follows;
+    struct mirror_dir dir;
+    struct schedule read, publish, reload;
+    struct tree tree; /* valid unless a read is scheduled */
+    char cluster[TRILITH_CLUSTER_BYTES];
+    char position[TRILITH_POSITION_BYTES]; /* the tree's position, if the mirror follows */
+    uint64_t watched_ms;                   /* the time of the watch's first line, or 0 */
+    bool has_changed;                      /* true if a line has changed more than markers */
+    struct strbuf trouble;                 /* the error that keeps the files behind, or empty */
+};
+
+static bool is_due(const struct schedule *schedule)
+{
+    return clock_monotonic_ms() >= schedule->due_ms;
+}
+
+static void schedule_retry(struct schedule *schedule, uint32_t pause_ms_max)
+{
+    schedule->pause_ms = TL_MIN(TL_MAX(2 * schedule->pause_ms, PAUSE_MS_MIN), pause_ms_max);
+    schedule->due_ms = clock_monotonic_ms() + schedule->pause_ms;
+}
+
+/* Prints an error as one line, whatever names it contains, and clears it. Returns false. */
+static bool print_error(struct strbuf *error)
+{
+    utf8_mask_unprintable((char *)error->data);
+    (void)report_error("%s", (const char *)error->data);
+    strbuf_clear(error);
+    return false;
+}
+
+/* Prints and clears an error that keeps the files behind, unless `cause` is that of the last. */
+static void report_trouble(struct mirror *mirror, struct bytes cause, struct strbuf *error)
+{
+    if (!bytes_equal(cause, strbuf_bytes(&mirror->trouble))) {
+        strbuf_clear(&mirror->trouble);
+        strbuf_add(&mirror->trouble, cause);
+        if (mirror->follows) strbuf_printf(error, " (the files stay, and the mirror continues)");
+        (void)print_error(error);
+    }
+    strbuf_clear(error);
+}
+
+/* ---- watching ---- */
+
+static bool apply_item(void *context, const struct prefix_item *item)
+{
+    struct mirror *mirror = context;
+    if (prefix_is_marker(item->name)) return true;
+    tree_apply(&mirror->tree, item);
+    mirror->has_changed = true;
+    return true;
+}
+
+static bool on_position(void *context, const struct trilith_watch_line *line)
+{
+    struct mirror *mirror = context;
+    (void)snprintf(mirror->position, sizeof mirror->position, "%s", line->position);
+    return false;
+}
+
+static bool on_line(void *context, const struct trilith_watch_line *line)
+{
+    struct mirror *mirror = context;
+    const char *prefix = mirror->dir.prefix;
+    if (mirror->watched_ms == 0) mirror->watched_ms = clock_monotonic_ms();
+    mirror->read.pause_ms = 0;
+    (void)on_position(mirror, line);
+
+    mirror->has_changed = false;
+    bool is_valid = prefix_visit_events(prefix, line, apply_item, mirror);
+    if (is_valid && !mirror->has_changed) return true;
+
+    /* One read skips all of a backlog, with which a command for each commit might never catch up. */
+    bool is_backlog = clock_monotonic_ms() - mirror->watched_ms < BACKLOG_MS;
+    bool spans_tablets = strchr(line->position, '.') != NULL && !prefix_has_tag(prefix);
+    if (!is_valid || is_backlog || spans_tablets) {
+        mirror->read.due_ms = 0;
+        mirror->publish.due_ms = NEVER;
+    } else {
+        mirror->publish = (struct schedule){.due_ms = 0};
+    }
+    return false;
+}
+
+/* Watches the prefix until it changes. Without `since`, only sets the position to the present. */
+static enum trilith_status watch(struct mirror *mirror, const char *since,
+                                 struct trilith_response *out_response)
+{
+    const struct trilith_watch_options options = {
+        .range = {.prefix = mirror->dir.prefix, .prefix_bytes = strlen(mirror->dir.prefix)},
+        .since = since,
+        .on_line = since != NULL ? on_line : on_position,
+        .context = mirror};
+    mirror->watched_ms = 0;
+    return trilith_watch(mirror->cli->client, &options, out_response);
+}
+
+static bool is_retry_due(void *context)
+{
+    const struct mirror *mirror = context;
+    return is_due(&mirror->publish) || is_due(&mirror->reload);
+}
+
+/* Waits until a task is due. */
+static void await_task(struct mirror *mirror)
+{
+    if (mirror->read.due_ms != NEVER) {
+        uint64_t due_ms = TL_MIN(mirror->read.due_ms, mirror->reload.due_ms);
+        uint64_t now_ms = clock_monotonic_ms();
+        if (due_ms > now_ms) clock_sleep_ms((uint32_t)(due_ms - now_ms));
+        return;
+    }
+
+    struct trilith_response response;
+    trilith_client_set_stop(mirror->cli->client, is_retry_due, mirror);
+    enum trilith_status status = watch(mirror, mirror->position, &response);
+    trilith_client_set_stop(mirror->cli->client, NULL, NULL);
+
+    /* A new read makes up for whatever the watch has missed. */
+    if (status != TRILITH_OK) {
+        report_warning("the watch has ended, so the prefix is read again: %s", response.message);
+        schedule_retry(&mirror->read, ERROR_PAUSE_MS_MAX);
+        mirror->publish.due_ms = NEVER;
+    }
+    trilith_response_clear(&response);
+}
+
+/* ---- reading and publishing ---- */
+
+static enum trilith_status read_tree(struct mirror *mirror, struct trilith_response *out_response)
+{
+    /* The read of one tablet yields no position for a watch, so a watch provides the position. */
+    const char *prefix = mirror->dir.prefix;
+    const char *at = mirror->follows && prefix_has_tag(prefix) ? mirror->position : NULL;
+    enum trilith_status status = at != NULL ? watch(mirror, NULL, out_response) : TRILITH_OK;
+    if (status != TRILITH_OK) return status;
+
+    size_t used_bytes = TL_MIN(strlen(mirror->dir.path) + MIRROR_NAME_BYTES, PATH_MAX);
+    tree_deinit(&mirror->tree);
+    tree_init(&mirror->tree, prefix, PATH_MAX - used_bytes);
+    status = prefix_try_read(mirror->cli, prefix, at, apply_item, mirror, out_response);
+    memcpy(mirror->cluster, out_response->cluster, sizeof mirror->cluster);
+    if (at == NULL) memcpy(mirror->position, out_response->position, sizeof mirror->position);
+    return status;
+}
+
+/* Reads the whole prefix, and returns an exit code. */
+static int read_prefix(struct mirror *mirror)
+{
+    struct trilith_response response;
+    enum trilith_status status = read_tree(mirror, &response);
+    if (status == TRILITH_OK) {
+        mirror->read.due_ms = NEVER;
+        mirror->publish = (struct schedule){.due_ms = 0};
+    } else {
+        /* All outages count as one cause, because their messages vary from node to node. */
+        bool is_outage = status == TRILITH_UNAVAILABLE;
+        struct strbuf error = {.count = 0};
+        strbuf_printf(&error, "%s cannot be read: %s", mirror->dir.prefix, response.message);
+        report_trouble(mirror, bytes_of(is_outage ? "outage" : response.message), &error);
+        schedule_retry(&mirror->read, is_outage ? OUTAGE_PAUSE_MS_MAX : ERROR_PAUSE_MS_MAX);
+    }
+    trilith_response_clear(&response);
+    return (int)status;
+}
+
+static bool check_tree(struct mirror *mirror, struct strbuf *out_error)
+{
+    if (!tree_check(&mirror->tree, out_error)) return false;
+    if (json_object_size(mirror->tree.files) > 0 || mirror->cli->options->config.allows_empty)
+        return true;
+    strbuf_printf(out_error, PREFIX_EMPTY_FORMAT, mirror->dir.prefix);
+    return false;
+}
+
+/* Makes the directory equal to the tree. Returns false after it has reported an error. */
+static bool publish(struct mirror *mirror)
+{
+    struct mirror_dir *dir = &mirror->dir;
+    unsigned long long previous = dir->current;
+    struct strbuf error = {.count = 0};
+    bool is_ok = mirror_dir_check_cluster(dir, mirror->cluster, &error) &&
+                 check_tree(mirror, &error) &&
+                 mirror_dir_publish(dir, &mirror->tree, mirror->cluster, &error);
+
+    if (is_ok) {
+        if (mirror->trouble.count > 0) report_line("%s follows %s again", dir->path, dir->prefix);
+        strbuf_clear(&mirror->trouble);
+        mirror->publish.due_ms = NEVER;
+    } else {
+        report_trouble(mirror, strbuf_bytes(&error), &error);
+        schedule_retry(&mirror->publish, ERROR_PAUSE_MS_MAX);
+    }
+
+    if (dir->current != previous && dir->current != 0) {
+        size_t count = json_object_size(mirror->tree.files);
+        report_line("%s/current is " MIRROR_GENERATION "%llu, with %zu file%s", dir->path,
+                    dir->current, count, count == 1 ? "" : "s");
+        mirror->reload = (struct schedule){.due_ms = 0}; /* A fix does not wait for the pause. */
+    }
+    return is_ok;
+}
+
+/* ---- reloading ---- */
+
+/* Turns a stage of a pipeline into the command. Returns an exit code after a failure. */
+static int become_command(void *context)
+{
+    const struct mirror *mirror = context;
+    sigset_t none;
+    (void)sigemptyset(&none);
+    (void)sigprocmask(SIG_SETMASK, &none, NULL);
+    (void)signal(SIGXFSZ, SIG_DFL);
+    (void)dup2(STDERR_FILENO, STDOUT_FILENO); /* The output would be discarded. */
+
+    char variable[sizeof "TRILITH_GENERATION=" + PATH_MAX + MIRROR_NAME_BYTES];
+    (void)snprintf(variable, sizeof variable, "TRILITH_GENERATION=%s/" MIRROR_GENERATION "%llu",
+                   mirror->dir.path, mirror->dir.current);
+    return program_exec(mirror->cli->options->program, (char *[]){variable}, 1);
+}
+
+static bool is_uninterrupted(void *context)
+{
+    (void)context;
+    return !pipeline_is_interrupted();
+}
+
+/* Runs the command, and returns its exit code. A signal first ends the command, and then this
+ * process. */
+static int run_command(struct mirror *mirror)
+{
+    struct pipeline pipeline = {.count = 0};
+    pipeline_add(&pipeline, (struct stage){.words = {mirror->cli->options->program[0]},
+                                           .run = become_command,
+                                           .context = mirror});
+    struct supervisor supervisor = {.stall_ms = mirror->follows ? RELOAD_MS_MAX : NEVER,
+                                    .on_tick = is_uninterrupted};
+
+    pipeline_catch_signals();
+    int code = pipeline_run(&pipeline, &supervisor, "the command", NULL, 0);
+    pipeline_release_signals();
+    if (pipeline_is_interrupted()) {
+        (void)signal(SIGTERM, SIG_DFL);
+        (void)raise(SIGTERM);
+    }
+    return code;
+}
+
+/* Runs the command, unless it has succeeded for the current generation. Returns false after it has
+ * printed an error. */
+static bool reload(struct mirror *mirror)
+{
+    struct mirror_dir *dir = &mirror->dir;
+    mirror->reload.due_ms = NEVER;
+    if (mirror->cli->options->program == NULL || dir->current == 0 || dir->current == dir->reloaded)
+        return true;
+
+    int code = run_command(mirror);
+    struct strbuf error = {.count = 0};
+    if (code == 0) return mirror_dir_record_reload(dir, &error) || print_error(&error);
+
+    schedule_retry(&mirror->reload, RELOAD_PAUSE_MS_MAX);
+    return report_error("the command has failed with exit code %d; %s runs it again", code,
+                        mirror->follows ? "after a pause, the mirror" : "the next mirror");
+}
+
+/* ---- the verb ---- */
+
+/* Does the tasks that are due, and returns an exit code. A reload that is owed also runs after
+ * other errors, because it concerns the files that have stayed. */
+static int run_tasks(struct mirror *mirror)
+{
+    int code = is_due(&mirror->read) ? read_prefix(mirror) : TRILITH_OK;
+    if (is_due(&mirror->publish) && !publish(mirror)) code = TRILITH_ERROR;
+    if (!is_due(&mirror->reload)) return code;
+    if (!reload(mirror) && code == TRILITH_OK) code = TRILITH_ERROR;
+
+    /* This comes last, because it is slow. After failed reloads, the service still uses the
+     * generation of the last successful one. */
+    bool has_command = mirror->cli->options->program != NULL;
+    mirror_dir_prune(&mirror->dir, has_command ? mirror->dir.reloaded : 0);
+    return code;
+}
+
+/* Follows the prefix until a signal ends the process, which is safe at any point. Returns an exit
+ * code if the directory is lost. */
+static int follow(struct mirror *mirror)
+{
+    /* The command line's client binds itself to one cluster for good. This client moves on when its
+     * cluster is gone, and the directory's record decides whether the next one is accepted. */
+    struct cli *cli = mirror->cli;
+    trilith_client_destroy(cli->client);
+    cli->client = cli_connect(cli, cli->endpoints, cli->timeout_ms);
+    TL_ASSERT(cli->client != NULL);
+
+    while (mirror_dir_is_in_place(&mirror->dir)) {
+        (void)run_tasks(mirror);
+        await_task(mirror);
+    }
+    (void)report_error("%s has been deleted or replaced; start the mirror again", mirror->dir.path);
+    return TRILITH_ERROR;
+}
+
 int cli_mirror(struct cli *cli)
 {
-    return cli->args_count;
+    if (!prefix_check(cli->args[0])) return TRILITH_USAGE;
+    pipeline_prepare();
+
+    mode_t mode = cli->options->config.file_mode;
+    struct mirror mirror = {
+        .cli = cli,
+        .follows = cli->options->config.follows,
+        .dir = {.prefix = cli->args[0], .mode = mode != 0 ? mode : S_IRUSR | S_IWUSR},
+        .publish = {.due_ms = NEVER}};
+    struct strbuf error = {.count = 0};
+    int code = TRILITH_ERROR;
+    if (mirror_dir_open(&mirror.dir, cli->args[1], &error) || print_error(&error))
+        code = mirror.follows ? follow(&mirror) : run_tasks(&mirror);
+
+    mirror_dir_close(&mirror.dir);
+    tree_deinit(&mirror.tree);
+    strbuf_clear(&mirror.trouble);
+    return code;
 }

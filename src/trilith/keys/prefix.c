@@ -7,12 +7,15 @@
 #include <string.h>
 
 #include "../common/report.h"
+#include "../literal/literal.h"
 #include "pages.h"
+#include "trilith/wire/tablet.h"
 
 struct reader {
     struct bytes prefix;
     prefix_visitor *visit;
     void *context;
+    bool has_begun;    /* true after the first page */
     bool is_malformed; /* true if a response was not a page of the prefix */
 };
 
@@ -33,11 +36,27 @@ bool prefix_is_marker(struct bytes name)
     return bytes_equal(name, bytes_of(PREFIX_MARKER));
 }
 
+bool prefix_has_tag(const char *prefix)
+{
+    const char *open = strchr(prefix, '{');
+    return open != NULL && open[1] != '}' && strchr(open, '}') != NULL;
+}
+
+void prefix_quote_key(const char *prefix, struct bytes name, struct strbuf *out)
+{
+    struct strbuf key = {.count = 0};
+    strbuf_add(&key, bytes_of(prefix));
+    strbuf_add(&key, name);
+    literal_of_key(strbuf_bytes(&key), out);
+    strbuf_clear(&key);
+}
+
 static bool visit_item(struct reader *reader, const json_t *json)
 {
     struct cli_bytes key = cli_decode(json, "key", "key_encoding");
     struct cli_bytes value = cli_decode(json, "value", "encoding");
-    reader->is_malformed = key.data == NULL || value.data == NULL ||
+    bool is_deleted = strcmp(cli_json_text(json, "op"), "delete") == 0;
+    reader->is_malformed = key.data == NULL || (value.data == NULL && !is_deleted) ||
                            !bytes_have_prefix(bytes_make(key.data, key.count), reader->prefix);
 
     bool is_ok = !reader->is_malformed;
@@ -48,7 +67,8 @@ static bool visit_item(struct reader *reader, const json_t *json)
             .content_type = json_string_value(json_object_get(json, "content_type")),
             .revision = cli_json_number(json, "revision"),
             .is_expiring =
-                json_object_get(json, "ttl") != NULL || json_object_get(json, "lease") != NULL};
+                json_object_get(json, "ttl") != NULL || json_object_get(json, "lease") != NULL,
+            .is_deleted = is_deleted};
         is_ok = reader->visit(reader->context, &item);
     }
     free(key.data);
@@ -56,11 +76,8 @@ static bool visit_item(struct reader *reader, const json_t *json)
     return is_ok;
 }
 
-static bool visit_page(void *context, const json_t *page)
+static bool visit_items(struct reader *reader, const json_t *items)
 {
-    struct reader *reader = context;
-    const json_t *items = json_object_get(page, "items");
-
     /* Other JSON, such as that of a proxy, must not pass for an empty prefix. */
     reader->is_malformed = !json_is_array(items);
     for (size_t i = 0; i < json_array_size(items); i++) {
@@ -69,16 +86,44 @@ static bool visit_page(void *context, const json_t *page)
     return !reader->is_malformed;
 }
 
-enum trilith_status prefix_try_read(const struct cli *cli, const char *prefix,
+static bool visit_page(void *context, const json_t *page)
+{
+    struct reader *reader = context;
+    reader->has_begun = true;
+    return visit_items(reader, json_object_get(page, "items"));
+}
+
+bool prefix_visit_events(const char *prefix, const struct trilith_watch_line *line,
+                         prefix_visitor *visit, void *context)
+{
+    struct reader reader = {.prefix = bytes_of(prefix), .visit = visit, .context = context};
+    json_t *root = json_loadb(line->json, line->json_bytes, JSON_ALLOW_NUL, NULL);
+    bool is_ok = visit_items(&reader, json_object_get(root, "events"));
+    json_decref(root);
+    return is_ok;
+}
+
+enum trilith_status prefix_try_read(const struct cli *cli, const char *prefix, const char *at,
                                     prefix_visitor *visit, void *context,
                                     struct trilith_response *out_response)
 {
     struct reader reader = {.prefix = bytes_of(prefix), .visit = visit, .context = context};
-    const struct pages_scan scan = {
-        .options = {.prefix = prefix, .prefix_bytes = strlen(prefix), .has_content_types = true},
-        .visit = visit_page,
-        .context = &reader};
+    struct pages_scan scan = {.options = {.prefix = prefix,
+                                          .prefix_bytes = strlen(prefix),
+                                          .has_content_types = true,
+                                          .at = at},
+                              .visit = visit_page,
+                              .context = &reader};
+
+    /* A scan of one tablet needs no checkpoint, which would hold up the writes of all tablets. A
+     * cluster without shards refuses the first page, unless the tablet is its only group. */
+    if (prefix_has_tag(prefix)) scan.options.group = tablet_of_key(reader.prefix);
     enum trilith_status status = pages_try_visit(cli, &scan, out_response);
+    if (strcmp(out_response->code, "no_group") == 0 && !reader.has_begun) {
+        trilith_response_clear(out_response);
+        scan.options.group = 0;
+        status = pages_try_visit(cli, &scan, out_response);
+    }
 
     /* The library's message recommends independent pages, which these verbs must not use. */
     const char *reason = NULL;
@@ -93,7 +138,7 @@ enum trilith_status prefix_try_read(const struct cli *cli, const char *prefix,
 int prefix_read(const struct cli *cli, const char *prefix, prefix_visitor *visit, void *context)
 {
     struct trilith_response response;
-    enum trilith_status status = prefix_try_read(cli, prefix, visit, context, &response);
+    enum trilith_status status = prefix_try_read(cli, prefix, NULL, visit, context, &response);
     if (status != TRILITH_OK && response.message[0] != '\0')
         (void)cli_report(&response, status, report_verb());
     trilith_response_clear(&response);

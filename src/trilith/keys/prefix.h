@@ -10,9 +10,10 @@
 #define TRILITH_PREFIX_H
 
 #include "../common/cli.h"
-#include "trilith/base/buf.h"
+#include "trilith/base/strbuf.h"
 
 #define PREFIX_MARKER ".trilith-sync" /* the last part of a marker's key */
+#define PREFIX_EMPTY_FORMAT "%s has no keys; check the prefix, or pass --allow-empty"
 
 /* A key of a prefix. Its bytes are borrowed until the visitor returns. */
 struct prefix_item {
@@ -21,6 +22,7 @@ struct prefix_item {
     const char *content_type; /* NULL if the value has none */
     uint64_t revision;
     bool is_expiring; /* true if the key has a TTL or a lease */
+    bool is_deleted;  /* true for the event of a deletion */
 };
 
 /* Returns false to end the read, after it has printed an error. */
@@ -33,14 +35,27 @@ bool prefix_check(const char *prefix);
 /* Returns whether a name is that of the prefix's marker, or of the marker of a longer prefix. */
 bool prefix_is_marker(struct bytes name);
 
+/* Returns whether the prefix contains a whole {tag}, so that all its keys are in one tablet. */
+bool prefix_has_tag(const char *prefix);
+
+/* Appends a key to a message, in quotes and with escapes for its control characters. */
+void prefix_quote_key(const char *prefix, struct bytes name, struct strbuf *out);
+
 /* Visits the keys of one linearizable state in order, including the markers. Returns an exit code,
  * and has printed the reason for a failure. */
 int prefix_read(const struct cli *cli, const char *prefix, prefix_visitor *visit, void *context);
 
 /* Does the same as prefix_read(), but leaves a failure to the caller, as pages_try_visit() does.
- * After a success, the response has the position of the state. */
-enum trilith_status prefix_try_read(const struct cli *cli, const char *prefix,
+ *
+ * at  the position of the state, or NULL for the present. The response then has the position; but
+ *     if the prefix has a tag, that is the position of one tablet, at which no watch can begin. */
+enum trilith_status prefix_try_read(const struct cli *cli, const char *prefix, const char *at,
                                     prefix_visitor *visit, void *context,
                                     struct trilith_response *out_response);
+
+/* Visits the events in a line of a watch of the prefix. Returns false if the line is malformed, or
+ * if the visitor has returned false. */
+bool prefix_visit_events(const char *prefix, const struct trilith_watch_line *line,
+                         prefix_visitor *visit, void *context);
 
 #endif

@@ -1,0 +1,114 @@
+/* tree.c - see tree.h. */
+
+#include "tree.h"
+
+#include <limits.h>
+
+#include "trilith/base/alloc.h"
+
+void tree_init(struct tree *out_tree, const char *prefix, size_t path_bytes_max)
+{
+    *out_tree = (struct tree){.prefix = prefix,
+                              .path_bytes_max = path_bytes_max,
+                              .files = json_object(),
+                              .folders = json_object(),
+                              .refused = json_object()};
+    TL_ASSERT(out_tree->files != NULL && out_tree->folders != NULL && out_tree->refused != NULL);
+}
+
+void tree_deinit(struct tree *tree)
+{
+    json_decref(TL_TAKE(&tree->files));
+    json_decref(TL_TAKE(&tree->folders));
+    json_decref(TL_TAKE(&tree->refused));
+}
+
+/* Sets an entry. Unlike cli_json_put(), it never omits the entry, and accepts any bytes. */
+static void set_entry(json_t *table, const char *name, struct bytes value)
+{
+    json_t *string = json_stringn_nocheck((const char *)value.data, value.count);
+    int rc = json_object_set_new_nocheck(table, name, string);
+    TL_ASSERT(rc == 0);
+}
+
+/* Returns why a name is no plain relative path, or NULL. */
+static const char *check_path(struct bytes name, size_t path_bytes_max)
+{
+    if (name.count == 0 || name.data[name.count - 1] == '/') return "it ends with a slash";
+    if (memchr(name.data, '\0', name.count) != NULL) return "it contains a NUL byte";
+    if (name.count > path_bytes_max) return "its path would be too long";
+
+    size_t begin = 0;
+    for (size_t end = 0; end <= name.count; end++) {
+        if (end < name.count && name.data[end] != '/') continue;
+        struct bytes part = bytes_make(name.data + begin, end - begin);
+        if (part.count == 0) return "it has two slashes in a row";
+        if (part.count > NAME_MAX) return "a part of it is longer than 255 bytes";
+        if (bytes_equal(part, bytes_of(".")) || bytes_equal(part, bytes_of("..")))
+            return "a part of it is . or ..";
+        begin = end + 1;
+    }
+    return NULL;
+}
+
+void tree_apply(struct tree *tree, const struct prefix_item *item)
+{
+    const char *obstacle = check_path(item->name, tree->path_bytes_max);
+    json_t *table = obstacle == NULL ? tree->files : tree->refused;
+    struct strbuf name = {.count = 0};
+    if (obstacle == NULL) {
+        strbuf_add(&name, item->name);
+    } else {
+        prefix_quote_key(tree->prefix, item->name, &name);
+    }
+
+    if (item->is_deleted) {
+        (void)json_object_del(table, (char *)name.data);
+    } else {
+        set_entry(table, (char *)name.data, obstacle == NULL ? item->value : bytes_of(obstacle));
+    }
+    strbuf_clear(&name);
+}
+
+/* Adds the folders of a file. Returns false if one of them has the path of another file. */
+static bool add_folders(struct tree *tree, const char *path)
+{
+    char folder[PATH_MAX];
+    for (const char *slash = strchr(path, '/'); slash != NULL; slash = strchr(slash + 1, '/')) {
+        (void)snprintf(folder, sizeof folder, "%.*s", (int)(slash - path), path);
+        if (json_object_get(tree->folders, folder) != NULL) continue;
+        if (json_object_get(tree->files, folder) != NULL) return false;
+        set_entry(tree->folders, folder, bytes_of(""));
+    }
+    return true;
+}
+
+static bool refuse(const char *key, const char *obstacle, struct strbuf *out_error)
+{
+    strbuf_printf(out_error, "the key %s cannot be a file, because %s; rename or delete it", key,
+                  obstacle);
+    return false;
+}
+
+bool tree_check(struct tree *tree, struct strbuf *out_error)
+{
+    void *refused = json_object_iter(tree->refused);
+    if (refused != NULL) {
+        return refuse(json_object_iter_key(refused),
+                      json_string_value(json_object_iter_value(refused)), out_error);
+    }
+
+    (void)json_object_clear(tree->folders);
+    const char *path;
+    json_t *value;
+    json_object_foreach(tree->files, path, value)
+    {
+        if (add_folders(tree, path)) continue;
+        struct strbuf key = {.count = 0};
+        prefix_quote_key(tree->prefix, bytes_of(path), &key);
+        (void)refuse((char *)key.data, "another key has the name of its folder", out_error);
+        strbuf_clear(&key);
+        return false;
+    }
+    return true;
+}
