@@ -114,7 +114,7 @@ static bool on_line(void *context, const struct trilith_watch_line *line)
     bool is_valid = prefix_visit_events(prefix, line, apply_item, mirror);
     if (is_valid && !mirror->has_changed) return true;
 
-    /* One read skips all of a backlog, with which a command for each commit might never catch up. */
+    /* One read skips a whole backlog. A command for each commit might never catch up. */
     bool is_backlog = clock_monotonic_ms() - mirror->watched_ms < BACKLOG_MS;
     bool spans_tablets = strchr(line->position, '.') != NULL && !prefix_has_tag(prefix);
     if (!is_valid || is_backlog || spans_tablets) {
