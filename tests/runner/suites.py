@@ -243,6 +243,7 @@ LONG = [
     large("long_keys", "-k memory", watches=100_000),
     large("loop_latency", seconds=10),
     large("members", rounds=5),
+    large("mirror_faults", rounds=20),
     large("power_cut", "-k random_cuts", cuts=100),
     large("recover", "-k kill", kills=1000),
     large("redo", "-k all_nodes", cuts=25),
@@ -404,6 +405,7 @@ IN_MEMORY = "TRILITH_TEST_DIR=${TRILITH_TEST_DIR:-/dev/shm} "  # 72 nodes would 
 ON_REQUEST = [
     Step("bench-archive", pytest("log_archive", MEASURE)),
     Step("bench-cold", install("fio") + "bench/cold.py"),
+    Step("bench-configuration", install("time") + "bench/configuration.py"),
     Step("bench-dashboard", pytest("overview", MEASURE)),
     Step("bench-import", "bench/import.py"),
     Step("bench-kubernetes", f"{KUBERNETES}bench/compare_kubernetes.py --bin {KUBERNETES_BIN}"),
