@@ -553,6 +553,39 @@ paths:
         '504': {$ref: '#/components/responses/Unknown'}
 
   /v1/leases:
+    get:
+      operationId: listLeases
+      tags: [leases]
+      summary: Returns a page of the leases that the caller may use
+      parameters:
+        - {name: after, in: query, description: The next field of the previous response, schema: {type: string, pattern: '^[0-9]+$'}}
+      responses:
+        '200':
+          description: The leases in the order of their ids. A page may be empty although more follow.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [leases, next]
+                properties:
+                  leases:
+                    type: array
+                    items:
+                      type: object
+                      required: [lease, ttl, remaining]
+                      properties:
+                        lease: {$ref: '#/components/schemas/LeaseId'}
+                        ttl: {$ref: '#/components/schemas/Ttl'}
+                        remaining: {type: integer, description: About the seconds that are left}
+                        tablet: {type: integer, description: Present if the lease has a tag}
+                        owner: {type: string, description: Present if a token has granted the lease}
+                  next: {type: string, nullable: true}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
     post:
       operationId: grantLease
       tags: [leases]
@@ -4159,6 +4192,7 @@ components:
         key_encoding: {type: string, enum: [base64], description: Present if the key is not valid UTF-8}
         folder: {type: boolean, description: 'Present for a folder, which has no value and the revision 0'}
         value: {type: string, description: Absent with keys_only}
+        bytes: {type: integer, description: 'The size of the value; present in a scan with keys_only'}
         encoding: {type: string, enum: [utf-8, base64]}
         content_type: {type: string, description: Present with content_types if the value has a content type}
         revision: {type: integer, format: int64}

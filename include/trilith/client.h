@@ -614,6 +614,13 @@ uint64_t trilith_lock_clock_ms(void);
  * once with the same client. */
 enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,
                                          bool waits, struct trilith_response *out_response);
+/* Acquires the lock like trilith_lock_acquire(), and stores a value in its key, such as the address
+ * of a leader. After TRILITH_UNKNOWN, the next call must have the same value. With a NULL value, the
+ * key names the host and the process. */
+enum trilith_status trilith_lock_acquire_with_value(struct trilith_client *client,
+                                                    struct trilith_lock *lock, const void *value,
+                                                    size_t value_bytes, bool waits,
+                                                    struct trilith_response *out_response);
 /* Renews the lock; call it after each third of the TTL. The call may block beyond the end of the
  * TTL, so another thread or process has to stop the protected work in time. Returns
  * TRILITH_CONDITION_FAILED if the lock is lost, which it also is when the cluster has changed. */

@@ -12,7 +12,8 @@
  * Each acquisition uses a new value. Otherwise the client could adopt the key of its previous
  * acquisition, which a delayed release request might then delete. The value is chosen just before
  * the PUT, and is kept only while the outcome is unknown, so that copies of a waiting process
- * cannot adopt each other's key.
+ * cannot adopt each other's key. If the caller has a value of its own, which two clients may share,
+ * the unique part is stored in the content type instead.
  *
  * Waiters form a queue (client_queue.c) where that is possible. Only the first waiter watches the
  * lock's key and sends the PUT. A waiter without a queue behaves like a first waiter.
@@ -26,6 +27,7 @@
 #include <unistd.h>
 
 #include "client_internal.h"
+#include "trilith/base/buf.h"
 #include "trilith/base/clock.h"
 
 #define LATE_RENEWALS_MAX 8u /* number of slow renewals after which acquiring a lock fails */
@@ -123,11 +125,28 @@ bool client_lock_make_value(char *out_value, size_t value_bytes)
     return true;
 }
 
-/* Handles a lock key that already exists. If it holds this caller's unique value, an earlier
+/* What an attempt stores in the lock's key. */
+struct claim {
+    struct bytes value;
+    char content_type[64];
+    bool has_unique_value;
+};
+
+/* `value` has no data unless the caller has chosen it. */
+static struct claim claim_of(const struct trilith_lock *lock, struct bytes value)
+{
+    if (value.data == NULL) return (struct claim){bytes_of(lock->value), "text/plain", true};
+    struct claim claim = {.value = value};
+    (void)snprintf(claim.content_type, sizeof claim.content_type, "text/plain; holder=%.32s",
+                   strrchr(lock->value, ' ') + 1);
+    return claim;
+}
+
+/* Handles a lock key that already exists. If it holds this caller's unique claim, an earlier
  * attempt has acquired the lock, which is then renewed. Otherwise returns
  * TRILITH_CONDITION_FAILED, or TRILITH_UNKNOWN during an outage. */
 static enum trilith_status recognize(struct trilith_client *client, struct trilith_lock *lock,
-                                     struct trilith_response *response)
+                                     const struct claim *claim, struct trilith_response *response)
 {
     struct trilith_response found;
     enum trilith_status status = trilith_get(client, lock->key, lock->key_bytes, NULL, &found);
@@ -136,8 +155,9 @@ static enum trilith_status recognize(struct trilith_client *client, struct trili
         *response = found;
         return TRILITH_UNKNOWN;
     }
-    bool is_own = status == TRILITH_OK && found.body_bytes == strlen(lock->value) &&
-                  memcmp(found.body, lock->value, found.body_bytes) == 0;
+    bool is_own = status == TRILITH_OK &&
+                  bytes_equal(bytes_make(found.body, found.body_bytes), claim->value) &&
+                  (claim->has_unique_value || strcmp(found.content_type, claim->content_type) == 0);
     lock->fence = is_own ? found.revision : 0;
     trilith_response_clear(&found);
     if (!is_own) return TRILITH_CONDITION_FAILED;
@@ -151,24 +171,25 @@ static bool is_fresh(const struct trilith_lock *lock)
 }
 
 static enum trilith_status try_once(struct trilith_client *client, struct trilith_lock *lock,
-                                    struct trilith_response *out_response)
+                                    struct bytes value, struct trilith_response *out_response)
 {
     bool may_exist = lock->value[0] != '\0';
     if (!may_exist && !client_lock_make_value(lock->value, sizeof lock->value)) {
         return client_fail(out_response, TRILITH_ERROR, "cannot get random bytes");
     }
 
+    const struct claim claim = claim_of(lock, value);
     const struct trilith_write_options options = {
-        .content_type = "text/plain", .if_absent = true, .ttl_s = lock->ttl_s};
+        .content_type = claim.content_type, .if_absent = true, .ttl_s = lock->ttl_s};
     lock->renewed_ms = trilith_lock_clock_ms();
     client_limit_attempts(client, lock->ttl_s);
-    enum trilith_status status = trilith_put(client, lock->key, lock->key_bytes, lock->value,
-                                             strlen(lock->value), &options, out_response);
+    enum trilith_status status = trilith_put(client, lock->key, lock->key_bytes, claim.value.data,
+                                             claim.value.count, &options, out_response);
     client_limit_attempts(client, 0);
     lock->fence = status == TRILITH_OK ? out_response->revision : 0;
     memcpy(lock->cluster, out_response->cluster, sizeof lock->cluster);
     if (status == TRILITH_CONDITION_FAILED && may_exist) {
-        status = recognize(client, lock, out_response);
+        status = recognize(client, lock, &claim, out_response);
     }
 
     /* Leaving takes time, so it precedes the check of the lock's age. */
@@ -203,6 +224,7 @@ enum wake {
 struct waiter {
     struct trilith_client *client;
     struct trilith_lock *lock;
+    struct bytes value;  /* the caller's value, or no data */
     const char *cluster; /* the cluster in which the wait has begun */
     bool is_queued;      /* false if the waiter has no order */
     /* The entry that the waiter watches; empty if it watches the lock's key. */
@@ -352,7 +374,7 @@ static enum trilith_status wait_for_lock(struct waiter *waiter, struct trilith_r
             return TRILITH_CONDITION_FAILED;
         if (status == TRILITH_OK) {
             trilith_response_clear(response);
-            status = try_once(waiter->client, waiter->lock, response);
+            status = try_once(waiter->client, waiter->lock, waiter->value, response);
             /* After a lock was acquired too late and lost, the waiter joins again at the end. */
             if (waiter->is_queued && client_queue_of(waiter->client)->lease == 0) {
                 waiter->position[0] = '\0';
@@ -367,6 +389,15 @@ static enum trilith_status wait_for_lock(struct waiter *waiter, struct trilith_r
 enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,
                                          bool waits, struct trilith_response *out_response)
 {
+    return trilith_lock_acquire_with_value(client, lock, NULL, 0, waits, out_response);
+}
+
+enum trilith_status trilith_lock_acquire_with_value(struct trilith_client *client,
+                                                    struct trilith_lock *lock, const void *value,
+                                                    size_t value_bytes, bool waits,
+                                                    struct trilith_response *out_response)
+{
+    const struct bytes own_value = {.data = value, .count = value_bytes};
     if (lock->ttl_s == 0) return client_fail(out_response, TRILITH_USAGE, "a lock needs a TTL");
     *out_response = (struct trilith_response){.http_status = 0};
     /* A waiter tolerates many errors, but the caller must learn of a change of the cluster. */
@@ -375,12 +406,13 @@ enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct t
     bool must_yield = waits && client_queue_must_yield(client, lock);
     enum trilith_status status = must_yield || has_left(client, cluster)
                                      ? TRILITH_CONDITION_FAILED
-                                     : try_once(client, lock, out_response);
+                                     : try_once(client, lock, own_value, out_response);
     if (cluster[0] == '\0') memcpy(cluster, client_cluster_of(client), sizeof cluster);
 
     if (status == TRILITH_CONDITION_FAILED && waits && !has_left(client, cluster)) {
         struct waiter waiter = {.client = client,
                                 .lock = lock,
+                                .value = own_value,
                                 .cluster = cluster,
                                 .is_queued = client_queue_is_usable(client, lock)};
         status = wait_for_lock(&waiter, out_response);

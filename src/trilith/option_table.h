@@ -83,7 +83,7 @@
         "continue although the source has no keys")                                                \
     FLAG(FOLLOW, "follow", options.config.follows,                                                 \
         "keep the directory current, until a signal arrives")                                      \
-    VALUE(VALUE, "value", "TEXT", options.lock_value, value->text,                                 \
+    VALUE(LOCK_VALUE, "value", "TEXT", options.lock_value, value->text,                            \
         "store this text in the lock, such as the holder's address")                               \
     OWN(DIR, "dir", "DIR", add_dir, "read the data directory of a stopped node")                   \
     FLAG(SALVAGE, "salvage", options.sources.is_salvaging,                                         \

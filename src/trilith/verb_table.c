@@ -132,7 +132,7 @@ const struct verb verbs[] = {
     {"ls", NULL, "[PREFIX]", "the same as scan", cli_scan, 0, 1, .options = OPTIONS_SCAN,
      .examples = "ls shop/ --delimiter /"},
     {"du", NULL, "[PREFIX]", "show the number and the size of the keys in each folder", cli_du, 0,
-     1, .options = BIT(OPTION_DELIMITER) | BIT(OPTION_INDEPENDENT_PAGES), .examples = "du cfg/"},
+     1, .options = BIT(OPTION_DELIMITER) | BIT(OPTION_CONSISTENCY), .examples = "du cfg/"},
     {"txn", NULL, "[JSON|FILE|-]", "execute a transaction", cli_txn, 0, 1,
      .options = BIT(OPTION_IDEMPOTENCY_KEY), .summary = "execute a transaction",
      .examples =
@@ -210,7 +210,7 @@ const struct verb verbs[] = {
      .options = BIT(OPTION_IDEMPOTENCY_KEY), .examples = "lease revoke 4711"},
     {"lock", NULL, "KEY -- COMMAND...",
      "wait for a lock, run a command while holding it, and exit with the command's exit code",
-     cli_lock, 1, 1, .options = BIT(OPTION_TTL) | BIT(OPTION_VALUE), .runs_program = true,
+     cli_lock, 1, 1, .options = BIT(OPTION_TTL) | BIT(OPTION_LOCK_VALUE), .runs_program = true,
      .summary = "run a command while holding a lock",
      .examples = "lock locks/report -- ./make-report\n"
                  "lock locks/report --timeout 0 -- ./make-report"},

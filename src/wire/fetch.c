@@ -144,7 +144,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
     if (is_events) {
         write_key(frame, fetch->start);
         write_key(frame, fetch->end);
-    } else if (fetch->kind == FETCH_LEASE) {
+    } else if (fetch_has_lease(fetch)) {
         write_u64(frame, fetch->lease);
         write_key(frame, fetch->after);
     } else if (!has_range) {
@@ -190,6 +190,7 @@ static bool matches_kind(const struct fetch *fetch, uint8_t flags)
     case FETCH_RECORD:
         return flags == 0 && fetch->rows_max == 0 && fetch->key.count == HASH_BYTES;
     case FETCH_LEASE:
+    case FETCH_LEASES:
         return flags == 0 && fetch->rows_max == 0 && fetch->lease != 0;
     case FETCH_PAGE:
         return (flags & ~(FLAG_REVERSE | FLAG_NO_VALUES | FLAG_NO_LARGE_VALUES | FLAG_AT)) ==
@@ -214,7 +215,7 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     uint8_t flags = read_u8(&reader);
     fetch.tenant = read_u16(&reader);
     fetch.rows_max = read_u32(&reader);
-    if (reader.failed || kind < FETCH_ROW || kind > FETCH_RULES || fetch.tenant >= TENANTS_COUNT) {
+    if (reader.failed || kind < FETCH_ROW || kind > FETCH_LEASES || fetch.tenant >= TENANTS_COUNT) {
         return TL_ERR_INVALID;
     }
 
@@ -222,7 +223,7 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     if (fetch.kind == FETCH_EVENTS) {
         fetch.start = read_key(&reader);
         fetch.end = read_key(&reader);
-    } else if (fetch.kind == FETCH_LEASE) {
+    } else if (fetch_has_lease(&fetch)) {
         fetch.lease = read_u64(&reader);
         fetch.after = read_key(&reader);
     } else if (!fetch_has_range(&fetch)) {
@@ -360,6 +361,18 @@ static bool is_row_of(struct bytes wanted, struct bytes rows)
            bytes_equal(key, wanted) && header.revision != 0 && value.count == header.value_bytes;
 }
 
+static bool are_listed_leases(struct bytes rows)
+{
+    struct reader reader = reader_make(rows);
+    struct bytes key, content_type, value;
+    struct row_header header;
+    struct lease_page page;
+    while (fetch_row_next(&reader, &key, &header, &content_type, &value)) {
+        if (!listed_lease_decode(key, &page)) return false;
+    }
+    return true;
+}
+
 bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *result)
 {
     bool has_rows = result->rows.count > 0;
@@ -371,6 +384,8 @@ bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *resul
     switch (fetch->kind) {
     case FETCH_LEASE:
         return true; /* fetch_reply_decode() has checked the page */
+    case FETCH_LEASES:
+        return has_rows ? are_listed_leases(result->rows) : result->is_last;
     case FETCH_RULES:
         return has_rows
                    ? result->rows_count == 1 && is_row_of(bytes_of(FETCH_RULES_KEY), result->rows)

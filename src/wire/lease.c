@@ -158,7 +158,6 @@ enum tl_err lease_decode(struct bytes env_key, struct bytes value, struct lease 
 
 void lease_page_begin(struct buf *page, const struct lease *lease, uint64_t now_us)
 {
-    TL_ASSERT(page->count == 0);
     write_u64(page, lease->ttl_s);
     write_u64(page, ttl_of_deadline(now_us, lease->deadline_us));
     write_u32(page, 0);
@@ -190,4 +189,13 @@ bool lease_page_decode(struct bytes source, struct lease_page *out_page)
         if (key.count == 0 || key.count > KEY_BYTES_MAX) return false;
     }
     return reader_is_done(&reader) && (count > 0 || !out_page->has_more);
+}
+
+bool listed_lease_decode(struct bytes source, struct lease_page *out_page)
+{
+    struct reader reader = reader_make(source);
+    uint64_t id = read_u64(&reader);
+    if (reader.failed || !lease_page_decode(bytes_skip(source, sizeof id), out_page)) return false;
+    out_page->lease.id = id;
+    return id != 0;
 }

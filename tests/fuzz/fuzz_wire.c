@@ -271,7 +271,7 @@ static void try_fetch(struct bytes source)
     if (fetch_reply_decode(source, &reply) == TL_OK && reply.err == TL_OK) {
         /* Match the reply against each kind of request, so that sanitizers can catch invalid
          * reads. */
-        for (fetch.kind = FETCH_ROW; fetch.kind <= FETCH_RULES; fetch.kind++) {
+        for (fetch.kind = FETCH_ROW; fetch.kind <= FETCH_LEASES; fetch.kind++) {
             (void)fetch_is_served(&fetch, &reply.result);
         }
         expect_frame_payload(source, fetch_reply_encode(&reply));

@@ -323,13 +323,13 @@ export class Client implements Disposable {
 
   /** Acquires the lock if it is free, and otherwise returns undefined. */
   async tryLock(key: Key, options: LockOptions = {}): Promise<Lock | undefined> {
-    checkOptions(options, ["ttl", "signal"]);
+    checkOptions(options, ["ttl", "signal", "value"]);
     return Lock.acquire(this.#transport, this.cluster, toKey(key), options);
   }
 
   /** Waits for the lock in the order of arrival, also through outages, and acquires it. */
   async lock(key: Key, options: LockOptions = {}): Promise<Lock> {
-    checkOptions(options, ["ttl", "signal"]);
+    checkOptions(options, ["ttl", "signal", "value"]);
     return new Waiter(this.bound(), this.#transport, toKey(key), options).acquire();
   }
 

@@ -10,7 +10,7 @@ import { ClosedError, hasCode, ignore, LostError } from "./errors.js";
 import { tabletOf } from "./routes.js";
 import { randomKey } from "./sessions.js";
 import { type Call, pause, type Transport } from "./transport.js";
-import type { LeaseOptions, LockOptions } from "./types.js";
+import type { LeaseOptions, LockOptions, Value } from "./types.js";
 
 export const DEFAULT_TTL = 10;
 const TTL_MAX = 2_000_000; // A timer cannot wait much longer than this number of seconds.
@@ -28,6 +28,18 @@ export function checkTtl(ttl: number): void {
 /** @internal Returns a value for a lock's key, which names the holder and is unique to one acquisition. */
 export function lockValue(): Buffer {
   return Buffer.from(`${hostname()} ${process.pid} ${randomKey()}`);
+}
+
+/** @internal What an attempt stores in a lock's key. It is unique to one acquisition. */
+export interface Claim {
+  value: Buffer;
+  contentType: string;
+}
+
+/** @internal Two clients may choose the same value, so the content type is then the unique part. */
+export function makeClaim(value?: Value): Claim {
+  if (value === undefined) return { value: lockValue(), contentType: "text/plain" };
+  return { value: toBytes(value), contentType: `text/plain; holder=${randomKey()}` };
 }
 
 /** @internal Grants a lease that does not renew itself, and returns its id and its tablet. */
@@ -187,7 +199,8 @@ export class Lock extends Renewable implements AsyncDisposable {
 
   /** @internal Makes one attempt to acquire the lock. `onCreated` is called once the key exists. */
   static async acquire(
-    transport: Transport, cluster: Cluster, key: Buffer, options: LockOptions, value = lockValue(), onCreated?: () => void,
+    transport: Transport, cluster: Cluster, key: Buffer, options: LockOptions,
+    claim = makeClaim(options.value), onCreated?: () => void,
   ): Promise<Lock | undefined> {
     const { ttl = DEFAULT_TTL, signal } = options;
     checkTtl(ttl);
@@ -195,8 +208,8 @@ export class Lock extends Renewable implements AsyncDisposable {
     const fence = await transport.call({
       method: "PUT",
       path: keyPath(key, { ttl }),
-      headers: { "if-none-match": "*", "content-type": "text/plain" },
-      body: value,
+      headers: { "if-none-match": "*", "content-type": claim.contentType },
+      body: claim.value,
       isWrite: true,
       urgentTtl: ttl,
       tablet: tabletOf(transport.hasher, key),

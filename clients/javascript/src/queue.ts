@@ -5,11 +5,11 @@
 import type { IHasher } from "hash-wasm";
 import type { Client } from "./client.js";
 import { hasCode, hasLostPosition, ignore, isOutage, LostError, TrilithError } from "./errors.js";
-import { checkTtl, DEFAULT_TTL, grantLease, Lock, lockValue } from "./leases.js";
+import { checkTtl, type Claim, DEFAULT_TTL, grantLease, Lock, lockValue, makeClaim } from "./leases.js";
 import { tabletOf, tagOf } from "./routes.js";
 import { scanRange } from "./scan.js";
 import { type Call, pause, type Transport } from "./transport.js";
-import type { LockOptions } from "./types.js";
+import type { LockOptions, Value } from "./types.js";
 import { SILENCE_MS, Watch } from "./watch.js";
 
 const PAUSE_MS = 200; // The pause after a failure.
@@ -48,26 +48,28 @@ export class Waiter {
   readonly #lockTtl: number;
   readonly #ttl: number;
   readonly #signal?: AbortSignal;
+  readonly #value?: Value;
   /** The prefix of the entries; undefined if the waiters have no order. */
   #prefix?: Buffer;
   /** The lock's tablet; undefined without shards. */
   #group?: number;
   #place?: Place;
   #watch?: Watch;
-  /** The value with which a failed attempt may have created the lock's key. */
-  #pendingValue?: Buffer;
+  /** The claim with which a failed attempt may have created the lock's key. */
+  #pendingClaim?: Claim;
   #hasReachedCluster = false;
 
   constructor(
     private readonly client: Client,
     private readonly transport: Transport,
     private readonly key: Buffer,
-    { ttl = DEFAULT_TTL, signal }: LockOptions,
+    { ttl = DEFAULT_TTL, signal, value }: LockOptions,
   ) {
     checkTtl(ttl);
     this.#lockTtl = ttl;
     this.#ttl = Math.min(Math.max(ttl, TTL_MIN), TTL_MAX);
     this.#signal = signal;
+    this.#value = value;
   }
 
   async acquire(): Promise<Lock> {
@@ -76,7 +78,7 @@ export class Waiter {
       this.#hasReachedCluster = true;
       for (;;) {
         const lock = hasTurn && (await this.#retry(() => this.#tryToAcquire()));
-        this.#pendingValue = undefined;
+        this.#pendingClaim = undefined;
         if (lock) {
           await this.#leave(); // This can take longer than the lock's TTL.
           if (lock.held) return lock;
@@ -98,26 +100,27 @@ export class Waiter {
         else if (!(isOutage(error, this.#hasReachedCluster) || hasLostPosition(error))) throw error;
       }
       await pause(PAUSE_MS, this.transport.closed);
-      this.transport.checkActive(this.#signal, this.#pendingValue ? "unknown" : "not_executed");
+      this.transport.checkActive(this.#signal, this.#pendingClaim ? "unknown" : "not_executed");
     }
   }
 
   async #tryToAcquire(): Promise<Lock | undefined> {
     const signal = this.#signal;
-    const earlier = this.#pendingValue;
-    // The value is chosen only now, so that copies of a waiting process cannot adopt each other's key.
-    const value = earlier ?? lockValue();
-    const keepValue = () => (this.#pendingValue = value);
+    const earlier = this.#pendingClaim;
+    // The claim is made only now, so that copies of a waiting process cannot adopt each other's key.
+    const claim = earlier ?? makeClaim(this.#value);
+    const keepClaim = () => (this.#pendingClaim = claim);
     try {
       const options = { ttl: this.#lockTtl, signal };
-      const lock = await Lock.acquire(this.transport, this.client.cluster, this.key, options, value, keepValue);
+      const lock = await Lock.acquire(this.transport, this.client.cluster, this.key, options, claim, keepClaim);
       if (lock || !earlier) return lock;
     } catch (error) {
-      if (error instanceof TrilithError && error.outcome === "unknown") keepValue();
+      if (error instanceof TrilithError && error.outcome === "unknown") keepClaim();
       throw error;
     }
     const item = await this.client.getItem(this.key, { signal });
-    if (!item?.value.equals(value)) return undefined;
+    if (!item?.value.equals(claim.value)) return undefined;
+    if (this.#value !== undefined && item.contentType !== claim.contentType) return undefined;
     return Lock.adopt(this.transport, this.client.cluster, this.key, item.revision, this.#lockTtl);
   }
 

@@ -89,7 +89,10 @@ export interface LeaseOptions extends CallOptions {
   tag?: Key;
 }
 
-export type LockOptions = Omit<LeaseOptions, "tag">;
+export interface LockOptions extends Omit<LeaseOptions, "tag"> {
+  /** What the lock's key holds, such as the address of a leader. By default it names the host and the process. */
+  value?: Value;
+}
 
 export interface TransactOptions extends CallOptions {
   /** A lock that must still be held when the transaction commits. */

@@ -552,6 +552,27 @@ test("a lock whose response was lost is recognized and renewed", async (t) => {
   assert.deepEqual([lock.fence, requests.at(-1).headers["if-match"]], [7n, '"7"']);
 });
 
+test("a lock with a value is recognized only by its holder", async (t) => {
+  let now = 0;
+  t.mock.method(performance, "now", () => now);
+  for (const otherHolder of [undefined, "text/plain; holder=0123"]) {
+    const stored = { ...cases.responses.ok, body: "db1" };
+    const replies = [NO_SHARDS, EMPTY_PAGE, "lost", "condition_failed", stored];
+    const stop = new AbortController();
+    const { address } = await serve(t, async (request) => {
+      if (replies[0] === "lost") {
+        assert.equal((await collect(request)).join(""), "db1");
+        stored.headers = { ...stored.headers, "Content-Type": otherHolder ?? request.headers["content-type"] };
+        now += 60_000;
+      }
+      if (request.url.startsWith("/v1/leases")) stop.abort(); // The client has begun to wait.
+      return replies.shift() ?? "ok";
+    });
+    const lock = (await open(t, address)).lock("k", { ttl: 1000, value: "db1", signal: stop.signal });
+    assert.equal(await lock.then(({ fence }) => fence, () => undefined), otherHolder ? undefined : 7n);
+  }
+});
+
 test("a lock that is lost while it leaves the queue is acquired again, with a new value", async (t) => {
   let now = 0;
   t.mock.method(performance, "now", () => now);

@@ -970,6 +970,27 @@ class Locks(Base):
         lock = self.client(server).lock("k", ttl=1000)
         self.assertEqual(((await lock).fence, server.header("If-Match")[-1]), (7, '"7"'))
 
+    async def test_a_lock_with_a_value_is_recognized_only_by_its_holder(self):
+        async def acquire(holder_of):
+            def stored():
+                headers = {**OK["headers"], "Content-Type": holder_of(lock)}
+                return {**OK, "headers": headers, "body": "db1"}
+
+            server = await self.server(
+                *self.EMPTY_QUEUE,
+                lambda: self.skip_time(_transport, 300) or "lost",
+                "condition_failed",
+                stored,
+                "ok",
+            )
+            lock = self.client(server).lock("k", ttl=1000, value="db1")
+            return await lock
+
+        self.patch(_queue.Waiter, "wait_for_turn", mock.AsyncMock(side_effect=TimeoutError))
+        self.assertEqual((await acquire(lambda lock: lock._content_type)).fence, 7)
+        with self.assertRaises(trilith.Conflict):
+            await acquire(lambda lock: "text/plain; holder=0123")
+
     async def test_the_value_of_a_refused_attempt_is_not_used_again(self):
         def refuse():
             values.append(lock._value)

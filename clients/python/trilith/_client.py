@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Self, TypeVar
 
-from ._data import Key
+from ._data import Key, Value
 from ._leases import Lease, Lock
 from ._mirror import Mirror
 from ._settings import Path, Settings, make_settings
@@ -71,10 +71,12 @@ class Client(Store):
         `{tag}`."""
         return Lease(self._transport, ttl, tag)
 
-    def lock(self, key: Key, *, ttl: int = 10, wait: float | None = None) -> Lock:
-        """Acquires a lock that renews itself. Raises Conflict if the lock is not free within `wait`
-        seconds."""
-        return Lock(self._transport, key, ttl, wait)
+    def lock(
+        self, key: Key, *, ttl: int = 10, wait: float | None = None, value: Value | None = None
+    ) -> Lock:
+        """Acquires a lock that renews itself, and stores `value` in its key. Raises Conflict if the
+        lock is not free within `wait` seconds."""
+        return Lock(self._transport, key, ttl, wait, value)
 
     async def close(self) -> None:
         """Ends all connections and tasks. Locks and leases that are still held count as lost, and

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from . import txn
-from ._data import Key, key_bytes, key_target, value_bytes
+from ._data import Item, Key, Value, key_bytes, key_target, value_bytes
 from ._errors import (
     ClusterChanged,
     ConditionFailed,
@@ -172,11 +172,15 @@ class Lock(Renewed):
 
     fence: int  # the fencing token, which rises with each holder
 
-    def __init__(self, transport: Transport, key: Key, ttl: int, wait: float | None) -> None:
+    def __init__(
+        self, transport: Transport, key: Key, ttl: int, wait: float | None, value: Value | None
+    ) -> None:
         self._key, self._wait = key_bytes(key), wait
+        self._own_value = None if value is None else value_bytes(value)
         super().__init__(transport, ttl, tablet_of(self._key))
         self._store = Store(self._transport)
         self._value = b""  # the value of the latest attempt
+        self._content_type: str | None = None  # unique to that attempt, if the value is not
         self._may_exist = False  # true if an earlier attempt may have created the key
         self._has_reached_cluster = False
         self._waiter = Waiter(self._transport, self._key, ttl, _lock_value())
@@ -240,11 +244,18 @@ class Lock(Renewed):
     async def _grant(self) -> None:
         # The value is chosen only now, so that copies of a waiting process cannot adopt each
         # other's key.
-        if not self._may_exist:
+        if not self._may_exist and self._own_value is None:
             self._value = _lock_value()
+        elif not self._may_exist:
+            self._value = self._own_value or b""
+            self._content_type = f"text/plain; holder={os.urandom(16).hex()}"
         try:
             self.fence = await self._store.put(
-                self._key, self._value, ttl=self._ttl, if_exists=False
+                self._key,
+                self._value,
+                ttl=self._ttl,
+                if_exists=False,
+                content_type=self._content_type,
             )
             self._may_exist = True  # A renewal may still fail before the lock is acquired.
         except OutcomeUnknown:
@@ -252,10 +263,13 @@ class Lock(Renewed):
             raise
         except ConditionFailed:
             item = await self._store.get_item(self._key) if self._may_exist else None
-            if item is None or item.value != self._value:
+            if item is None or not self._is_own(item):
                 raise
             self.fence = item.revision
             await self._renew(self._transport)
+
+    def _is_own(self, item: Item) -> bool:
+        return item.value == self._value and self._content_type in (None, item.content_type)
 
     def _renewal(self) -> Request[int]:
         return Request(

@@ -77,6 +77,14 @@ TL_MUST_CHECK enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id
 TL_MUST_CHECK enum tl_err scan_lease_page(struct view_reader *reader, uint64_t id,
                                           struct bytes after, uint64_t lease_time_us,
                                           struct buf *page, struct tl_fault *out_fault);
+/* Appends the leases from the id `first` on to `rows`, as the result of a FETCH_LEASES. The walk ends
+ * after LEASE_PAGE_KEYS_MAX leases and keys. Errors are those of view_walk(). */
+TL_MUST_CHECK enum tl_err scan_leases(struct view_reader *reader, uint64_t first,
+                                      uint64_t lease_time_us, struct buf *rows,
+                                      uint64_t *out_rows_count, bool *out_is_last,
+                                      struct tl_fault *out_fault);
+/* Adds the items that scan_leases() would read to a prefetch. */
+void scan_leases_prefetch(uint64_t first, struct prefetch *prefetch);
 /* Sets header->ttl_s of a row that was read from the view. */
 TL_MUST_CHECK enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
                                         struct row_header *header, struct tl_fault *out_fault);

@@ -25,6 +25,9 @@ enum fetch_kind {
     /* The row with the rules of versions, if there are any. The result's time_us is the group's
      * clock_us. */
     FETCH_RULES = 7,
+    /* A page of the leases from the id `lease` on. Each is an empty row, whose key is a listed lease
+     * (lease.h). */
+    FETCH_LEASES = 8,
 };
 
 #define FETCH_RULES_KEY "rules" /* the key of the row in the result of a FETCH_RULES */
@@ -69,7 +72,7 @@ struct fetch {
     /* FETCH_EVENTS: true to check only that the history contains the next revision. FETCH_COUNT:
      * true if only the revision is needed, so that the read ignores intents. */
     bool is_probe;
-    uint64_t lease; /* the id for FETCH_LEASE; not 0 */
+    uint64_t lease; /* the id for FETCH_LEASE and FETCH_LEASES; not 0 */
     /* What is read in place of a key's row: VERSIONS_INDEX for a row or a page, or VERSIONS_VALUE
      * with `revision` for a row. Not together with is_at. */
     enum versions_item item;
@@ -83,6 +86,11 @@ struct event_filter fetch_filter(const struct fetch *fetch);
 static inline bool fetch_has_range(const struct fetch *fetch)
 {
     return fetch->kind == FETCH_PAGE || fetch->kind == FETCH_COUNT;
+}
+
+static inline bool fetch_has_lease(const struct fetch *fetch)
+{
+    return fetch->kind == FETCH_LEASE || fetch->kind == FETCH_LEASES;
 }
 
 /* The result of a FETCH_RECORD. */
@@ -108,7 +116,7 @@ struct fetch_result {
     uint64_t revision;  /* the group's revision at that index */
     uint64_t time_us;
     uint64_t rows_count; /* FETCH_COUNT: rows in the range; otherwise the number of `rows` */
-    bool is_last;        /* true if the range has no further rows (FETCH_PAGE) */
+    bool is_last;        /* true if the range has no further rows (FETCH_PAGE, FETCH_LEASES) */
     struct bytes rows;   /* FETCH_ROW, FETCH_PAGE: rows for fetch_row_next() */
     /* True for FETCH_EVENTS: `rows` contains events, and `revision` is the last revision
      * examined. */

@@ -107,11 +107,17 @@ struct lease_page {
     struct bytes keys; /* the keys in their order, each for read_block() */
 };
 
-/* Begins a page in an empty buf. The caller appends the keys with write_block(). */
+/* Appends the beginning of a page. The caller appends the keys with write_block(). */
 void lease_page_begin(struct buf *page, const struct lease *lease, uint64_t now_us);
+/* Marks the page, which must be at the start of the buf, as having further keys. */
 void lease_page_set_more(struct buf *page);
 /* Decodes a page from untrusted bytes, which are empty if there is no lease. Returns false if the
  * page is invalid. */
 bool lease_page_decode(struct bytes source, struct lease_page *out_page);
+
+/* A listed lease is its id as a u64, followed by a page without keys. */
+#define LISTED_LEASE_BYTES_MAX (32u + LEASE_OWNER_BYTES_MAX)
+/* Decodes a listed lease like lease_page_decode(), and also sets out_page->lease.id. */
+bool listed_lease_decode(struct bytes source, struct lease_page *out_page);
 
 #endif

@@ -1,4 +1,4 @@
-/* leases.c - /v1/leases: grants, renews, shows and revokes leases. */
+/* leases.c - /v1/leases: grants, renews, lists, shows and revokes leases. */
 
 #include "kv.h"
 
@@ -7,7 +7,7 @@
 #define RESPONSE_BYTES 256u
 
 struct lease_request {
-    uint64_t id;
+    uint64_t id; /* for a list, the id after which it begins */
     uint64_t ttl_s;
     bool wants_only_ttl; /* true if the lease is shown without its keys */
 };
@@ -170,6 +170,80 @@ static void start_read(struct exchange *exchange, raft_group tablet)
     exchange_fetch(exchange, &fetch, 1, on_fetched);
 }
 
+/* ---- listing the leases ---- */
+
+/* Whether a caller may use a lease without an owner depends on its keys, which a list lacks. */
+static bool may_list(const struct exchange *exchange, const struct lease *lease)
+{
+    if (lease->owner.count > 0) return exchange_may_use_lease(exchange, lease);
+    return exchange_is_admin(exchange) || token_allows_all(&exchange->caller->token, RIGHT_WRITE);
+}
+
+static void add_listed(struct text *text, const struct lease_page *page, bool is_first)
+{
+    item_add_number(text, is_first ? "{\"lease\":\"" : ",{\"lease\":\"", page->lease.id);
+    item_add_number(text, "\",\"ttl\":", page->lease.ttl_s);
+    item_add_number(text, ",\"remaining\":", page->remaining_s);
+    if (lease_id_tablet(page->lease.id) != 0)
+        item_add_number(text, ",\"tablet\":", lease_id_tablet(page->lease.id));
+    if (page->lease.owner.count > 0) {
+        text_add_string(text, ",\"owner\":");
+        (void)item_add_bytes(text, page->lease.owner); /* the name of a token is text */
+    }
+    text_add_string(text, "}");
+}
+
+static void on_listed(struct exchange *exchange, enum tl_err err, uint32_t at,
+                      const struct fetch_result *result)
+{
+    (void)at;
+    if (!exchange_expect_ok(exchange, err)) return;
+    struct text text = respond_make_text(exchange, RESPONSE_BYTES);
+    text_add_string(&text, "{\"leases\":[");
+
+    struct reader rows = reader_make(result->rows);
+    struct bytes key, content_type, value;
+    struct row_header header;
+    struct lease_page page = {.lease.id = 0};
+    for (uint32_t count = 0; fetch_row_next(&rows, &key, &header, &content_type, &value);) {
+        bool is_valid = listed_lease_decode(key, &page);
+        TL_ASSERT(is_valid); /* fetch_is_served() has checked the rows of a peer */
+        if (page.lease.ttl_s != 0 && may_list(exchange, &page.lease))
+            add_listed(&text, &page, count++ == 0);
+    }
+
+    /* The ids of a tablet's leases are above those of the tablets before it. */
+    uint64_t next = page.lease.id;
+    if (result->is_last) {
+        bool is_last_group = exchange->group == http_data_groups_count(exchange->server);
+        next = is_last_group ? 0 : lease_id_make(exchange->group + 1, 0) - 1;
+    }
+    if (next != 0) item_add_number(&text, "],\"next\":\"", next);
+    text_add_string(&text, next != 0 ? "\"}" : "],\"next\":null}");
+    respond_json(exchange, 200, &text);
+}
+
+/* Returns the tablet that has the first leases from this id on. */
+static raft_group tablet_from(uint64_t id)
+{
+    raft_group tablet = TABLETS_COUNT;
+    while (tablet > 1 && id < lease_id_make(tablet, 0)) tablet--;
+    return tablet;
+}
+
+static void start_list(struct exchange *exchange)
+{
+    if (!http_has_format_9(exchange->server)) {
+        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
+        return;
+    }
+    uint64_t first = lease_of(exchange)->id + 1;
+    exchange->group = group_of(exchange, tablet_from(first));
+    const struct fetch fetch = {.kind = FETCH_LEASES, .group = exchange->group, .lease = first};
+    exchange_drop_causal_token(exchange);
+    exchange_fetch(exchange, &fetch, 1, on_listed);
+}
+
 /* ---- parsing requests ---- */
 
 /* Parses the parts common to all lease requests. Responds with an error and returns false if
@@ -198,12 +272,20 @@ static bool is_tag(struct bytes text)
            memchr(text.data, '}', text.count) == NULL;
 }
 
-void leases_serve(struct exchange *exchange)
+static void serve_list(struct exchange *exchange)
+{
+    struct query_param after = {.name = "after"};
+    if (parse_request(exchange, &after, 1) && exchange_authorize_leases(exchange) &&
+        exchange_parse_number(exchange, &after, 0, UINT64_MAX - 1, "the id of a lease",
+                              &lease_of(exchange)->id)) {
+        start_list(exchange);
+    }
+}
+
+static void serve_grant(struct exchange *exchange)
 {
     struct query_param params[] = {{.name = "ttl"}, {.name = "tag"}};
     const struct query_param *ttl = &params[0], *tag = &params[1];
-    if (!exchange_expect_post(exchange)) return;
-
     if (!parse_request(exchange, params, TL_COUNT_OF(params))) return;
     if (!exchange_authorize_leases(exchange)) return;
     if (!parse_ttl(ttl->value, &lease_of(exchange)->ttl_s)) {
@@ -216,6 +298,17 @@ void leases_serve(struct exchange *exchange)
         respond_refusal(exchange, REFUSAL_LEASE_TAG);
     } else {
         start_write(exchange, COMMAND_GRANT, tag->is_present ? tablet_of_key(tag->value) : 0);
+    }
+}
+
+void leases_serve(struct exchange *exchange)
+{
+    if (exchange->method == METHOD_GET) {
+        serve_list(exchange);
+    } else if (exchange->method == METHOD_POST) {
+        serve_grant(exchange);
+    } else {
+        respond_method(exchange, "GET, POST");
     }
 }
 

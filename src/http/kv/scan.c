@@ -192,7 +192,11 @@ static void add_item(struct scan *scan, struct bytes key, const struct row_heade
         text_add_string(text, ",\"folder\":true,\"revision\":0,\"version\":0}");
         return;
     }
-    if (!scan->page.has_no_values) item_add_value(text, value);
+    if (scan->page.has_no_values) {
+        item_add_number(text, ",\"bytes\":", header->value_bytes);
+    } else {
+        item_add_value(text, value);
+    }
     if (scan->has_content_types) item_add_content_type(text, content_type);
     item_add_number(text, ",\"revision\":", header->revision);
     item_add_number(text, ",\"version\":", header->version);

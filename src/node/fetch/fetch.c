@@ -241,7 +241,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     if (!node_begin_request(node, fetch->query.group, fetch->query.tenant, 0)) return TL_ERR_FULL;
 
     fetch->submitted_ns = node->now_ns;
-    bool is_lease = fetch->query.kind == FETCH_LEASE; /* its keys are read without a time limit */
+    bool is_lease = fetch_has_lease(&fetch->query); /* its keys are read without a time limit */
     fetch->prefetch = (struct node_prefetch){
         .group = fetch->query.group,
         .is_scan = fetch_has_range(&fetch->query) || fetch->query.kind == FETCH_EVENTS || is_lease,

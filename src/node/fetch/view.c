@@ -143,6 +143,8 @@ void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetc
     if (fetch->query.kind == FETCH_LEASE) {
         prefetch_add_lease(prefetch, fetch->query.lease, fetch->query.after,
                            LEASE_PAGE_KEYS_MAX + 2, false);
+    } else if (fetch->query.kind == FETCH_LEASES) {
+        scan_leases_prefetch(fetch->query.lease, prefetch);
     } else if (fetch->query.kind == FETCH_ROW || !node_fetch_is_scan(fetch)) {
         uint8_t buffer[ENV_KEY_BYTES_MAX];
         prefetch_add_key(prefetch, env_key_of(&fetch->query, buffer));
@@ -201,6 +203,9 @@ static enum tl_err read_view(struct node_group *group, struct node_fetch *fetch,
         } else if (fetch->query.kind == FETCH_LEASE) {
             err = scan_lease_page(reader, fetch->query.lease, fetch->query.after,
                                   slice->lease_time_us, slice->rows, out_fault);
+        } else if (fetch->query.kind == FETCH_LEASES) {
+            err = scan_leases(reader, fetch->query.lease, slice->lease_time_us, slice->rows,
+                              &fetch->rows_count, &slice->page.is_last, out_fault);
         } else {
             err = read_range(reader, fetch, slice, out_is_done, out_fault);
         }
@@ -244,7 +249,8 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
         .revision = fetch->query.is_at ? fetch->query.position : state->revision,
         .time_us = fetch->query.kind == FETCH_RULES ? state->clock_us : state->time_us,
         .rows_count = fetch->rows_count,
-        .is_last = fetch->query.kind == FETCH_PAGE && slice.page.is_last,
+        .is_last = (fetch->query.kind == FETCH_PAGE || fetch->query.kind == FETCH_LEASES) &&
+                   slice.page.is_last,
         .rows = buf_bytes(slice.rows),
         .has_lease = fetch->query.kind == FETCH_LEASE,
     };

@@ -164,6 +164,65 @@ enum tl_err scan_lease_page(struct view_reader *reader, uint64_t id, struct byte
                      out_fault);
 }
 
+struct leases_walk {
+    uint64_t lease_time_us;
+    struct buf *rows;
+    struct buf *listed;
+    uint64_t id; /* the lease of the last row, or 0 */
+    uint64_t rows_count;
+    uint32_t items_count;
+    enum tl_err err;
+};
+
+/* Lists a lease that has ended too, because the next page begins after the last row. */
+static bool list_lease(void *context, struct bytes env_key, struct bytes value)
+{
+    struct leases_walk *walk = context;
+    uint64_t id;
+    struct bytes key;
+    if (!lease_key_parse(env_key, &id, &key) || ++walk->items_count > LEASE_PAGE_KEYS_MAX)
+        return false;
+    if (id == walk->id) return true;
+
+    struct lease lease = {.deadline_us = 0};
+    if (key.count == 0 && value.data != NULL) walk->err = lease_decode(env_key, value, &lease);
+    if (walk->err != TL_OK) return false;
+    walk->listed->count = 0;
+    write_u64(walk->listed, id);
+    if (lease.deadline_us != 0) lease_page_begin(walk->listed, &lease, walk->lease_time_us);
+    fetch_row_write(walk->rows, buf_bytes(walk->listed), bytes_make(NULL, 0));
+    walk->id = id;
+    walk->rows_count++;
+    return true;
+}
+
+enum tl_err scan_leases(struct view_reader *reader, uint64_t first, uint64_t lease_time_us,
+                        struct buf *rows, uint64_t *out_rows_count, bool *out_is_last,
+                        struct tl_fault *out_fault)
+{
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct leases_walk walk = {
+        .lease_time_us = lease_time_us, .rows = rows, .listed = buf_create(LISTED_LEASE_BYTES_MAX)};
+    enum tl_err err = view_walk(reader, lease_key_make(first, bytes_make(NULL, 0), space), false,
+                                list_lease, &walk, out_fault);
+    buf_release(walk.listed);
+    if (walk.err != TL_OK) tl_fault_set(out_fault, "", UINT32_MAX, 0, "a lease is damaged");
+    *out_rows_count = walk.rows_count;
+    *out_is_last = walk.items_count <= LEASE_PAGE_KEYS_MAX;
+    return err != TL_OK ? err : walk.err;
+}
+
+void scan_leases_prefetch(uint64_t first, struct prefetch *prefetch)
+{
+    static const uint8_t next_kind = ENV_KEY_LEASE + 1;
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    const struct prefetch_range range = {.start = lease_key_make(first, bytes_make(NULL, 0), space),
+                                         .end = bytes_make(&next_kind, 1),
+                                         .items_max = LEASE_PAGE_KEYS_MAX + 1,
+                                         .bytes_max = SIZE_MAX};
+    prefetch_add_range(prefetch, &range);
+}
+
 enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
                           struct row_header *header, struct tl_fault *out_fault)
 {

@@ -175,10 +175,11 @@ static uint64_t unshardable_lease_of(const struct backup_item *item)
 
 static void report_unshardable(uint64_t lease)
 {
-    (void)fprintf(stderr,
-                  "trilith: restore: lease %" PRIu64 " %s, so the backup needs a cluster without "
-                  "shards; or revoke such leases and make a new backup\n",
-                  lease, lease_id_tablet(lease) == 0 ? "has no tag" : "has a key without its tag");
+    (void)fprintf(
+        stderr,
+        "trilith: restore: lease %" PRIu64 " %s, so the backup needs a cluster without "
+        "shards; or revoke such leases and make a new backup (see `trilith lease list`)\n",
+        lease, lease_id_tablet(lease) == 0 ? "has no tag" : "has a key without its tag");
 }
 
 /* The results of the first pass over a file. */

@@ -1,4 +1,4 @@
-/* lease.c - the verb lease: grant, renew, keep, show and revoke. */
+/* lease.c - the verb lease: grant, renew, keep, list, show and revoke. */
 
 #include <inttypes.h>
 #include <jansson.h>
@@ -178,6 +178,50 @@ static int show(struct cli *cli, uint64_t lease)
     return code;
 }
 
+/* ---- list ---- */
+
+static void print_listed(const struct cli *cli, const json_t *lease, struct cli_table *table)
+{
+    if (cli->format == CLI_FORMAT_JSON) {
+        cli_print_json_line(lease);
+    } else if (cli->format != CLI_FORMAT_TABLE) {
+        (void)puts(cli_json_text(lease, "lease"));
+    } else {
+        uint32_t row = cli_table_next_row(table);
+        cli_table_set(table, row, 0, "%s", cli_json_text(lease, "lease"));
+        cli_table_set(table, row, 1, "%llu", cli_json_number(lease, "ttl"));
+        cli_table_set(table, row, 2, "%llu", cli_json_number(lease, "remaining"));
+        cli_table_set(table, row, 3, "%s", cli_json_number(lease, "tablet") != 0 ? "yes" : "no");
+        cli_table_set(table, row, 4, "%s", cli_json_text(lease, "owner"));
+    }
+}
+
+static int list(struct cli *cli)
+{
+    static struct cli_table table;
+    cli_table_begin(&table, (const char *const[]){"LEASE", "TTL", "REMAINING", "TAGGED", "OWNER"},
+                    5);
+    char path[64] = "/v1/leases";
+    for (bool has_next = true; has_next;) {
+        struct trilith_response response;
+        enum trilith_status status =
+            trilith_request(cli->client, "GET", path, NULL, 0, NULL, false, &response);
+        int code;
+        json_t *page = cli_parse_or_report(&response, status, "lease", &code);
+        trilith_response_clear(&response);
+        if (page == NULL) return code;
+
+        const json_t *leases = json_object_get(page, "leases");
+        for (size_t i = 0; i < json_array_size(leases); i++)
+            print_listed(cli, json_array_get(leases, i), &table);
+        has_next = json_is_string(json_object_get(page, "next"));
+        (void)snprintf(path, sizeof path, "/v1/leases?after=%.20s", cli_json_text(page, "next"));
+        json_decref(page);
+    }
+    if (cli->format == CLI_FORMAT_TABLE) cli_table_print(&table);
+    return TRILITH_OK;
+}
+
 int cli_lease(struct cli *cli)
 {
     const char *action = cli->args[0];
@@ -188,6 +232,7 @@ int cli_lease(struct cli *cli)
             cli->options->lease.tag_bytes, &cli->options->write, &response);
         return finish(cli, status, &response, "lease");
     }
+    if (strcmp(action, "list") == 0) return list(cli);
 
     uint64_t lease;
     if (!parse_u64_between(bytes_of(cli->args[1]), 1, INT64_MAX, &lease)) {

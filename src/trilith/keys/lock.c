@@ -88,11 +88,13 @@ static void on_permanent_key(void)
 static int acquire(struct holder *holder)
 {
     bool waits = !holder->cli->options->tries_lock_once;
+    const char *value = holder->cli->options->lock_value;
+    size_t value_bytes = value != NULL ? strlen(value) : 0;
     bool is_waiting = false;
     for (;;) {
         struct trilith_response response;
-        enum trilith_status status =
-            trilith_lock_acquire(holder->cli->client, &holder->lock, waits, &response);
+        enum trilith_status status = trilith_lock_acquire_with_value(
+            holder->cli->client, &holder->lock, value, value_bytes, waits, &response);
         bool is_outage = (status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN) &&
                          !cli_is_denied(&response);
         bool is_over = !is_outage || !waits || is_stopped(holder);

@@ -55,6 +55,20 @@ def test_command_gets_its_arguments_and_input_but_no_sockets(cluster):
     assert is_gone(int(cluster.run("lock", "k", "--", "sh", "-c", "sleep 600 & echo $!")))
 
 
+def test_each_holder_publishes_its_value(cluster):
+    holder = cluster.start("lock", "k", "--ttl", "600", "--value", "10.0.0.1:80", "--", *SLEEPER)
+    holder.pids()
+    assert cluster.run("get", "k") == "10.0.0.1:80"
+    cluster.run("lock", "k", "--timeout", "0", "--value", "10.0.0.1:80", "--", "true", code=4)
+    waiter = cluster.start("lock", "k", "--ttl", "600", "--value", "", "--", *SLEEPER)
+    holder.process.terminate()
+    holder.end(128 + signal.SIGTERM)
+    waiter.pids()
+    assert cluster.json("get", "k")["value"] == ""
+    waiter.process.terminate()
+    waiter.end(128 + signal.SIGTERM)
+
+
 def test_waiter_gets_the_lock_when_the_holder_ends(cluster):
     holder = cluster.start("lock", "k", "--ttl", "600", "--", *SLEEPER)
     pids = holder.pids()

@@ -44,6 +44,7 @@ NEW_REQUESTS = [
     ("PUT", "/v1/version-rules?prefix=kept/&count=2", None),
     ("POST", "/v1/version-rules", None),
     ("DELETE", "/v1/versions?prefix=kept/", None),
+    ("GET", "/v1/leases", None),
 ]
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
 OUTAGE_S = 5  # the longest time that a write may take while nodes are restarted

@@ -943,6 +943,41 @@ Test(client, lock_whose_grant_was_lost_is_recognized_and_renewed, .timeout = 600
     expect_request(&scene.servers[0], 3, "op=touch");
 }
 
+/* Loses the response to a lock with a value, and tries again. The key then has that value, and was
+ * written by this holder or by another. */
+static enum trilith_status acquire_after_loss(const char *other_holder)
+{
+    static char found[256];
+    static struct scene scene = {
+        .servers = {{.responses = {NULL, RESPONSE("412", ""), found, REVISION("200", "7", "")}}}};
+    scene.servers[0].responses_count = other_holder != NULL ? 3 : 4;
+    struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600};
+    scene_begin(&scene, 1, 60000);
+    trilith_client_set_single_attempt(scene.client);
+    cr_assert_eq(
+        trilith_lock_acquire_with_value(scene.client, &lock, "db1", 3, false, &scene.response),
+        TRILITH_UNKNOWN);
+    trilith_response_clear(&scene.response);
+    snprintf(found, sizeof found,
+             "HTTP/1.1 200 X\r\nConnection: close\r\nETag: \"7\"\r\n"
+             "Content-Type: text/plain; holder=%.32s\r\n\r\ndb1",
+             other_holder != NULL ? other_holder : strrchr(lock.value, ' ') + 1);
+    enum trilith_status status =
+        trilith_lock_acquire_with_value(scene.client, &lock, "db1", 3, false, &scene.response);
+    scene_end(&scene);
+    return status;
+}
+
+Test(client, lock_with_a_value_is_recognized_by_its_holder, .timeout = 600)
+{
+    cr_assert_eq(acquire_after_loss(NULL), TRILITH_OK);
+}
+
+Test(client, lock_of_another_holder_with_the_same_value_is_not_adopted, .timeout = 600)
+{
+    cr_assert_eq(acquire_after_loss("0123"), TRILITH_CONDITION_FAILED);
+}
+
 /* ---- writes in client sessions ---- */
 
 #define NO_RECORD RESPONSE("429", ERROR("too_many_idempotency_keys"))
