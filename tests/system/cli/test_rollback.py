@@ -12,6 +12,8 @@ from lib.command_line import offline
 from lib.synced_prefix import Prefix, first_json, intercepted, write_tree
 from lib.version_rules import keep_versions
 
+pytestmark = pytest.mark.timing("default")
+
 
 @pytest.fixture(scope="module", params=[[], ["--shards", "1"]], ids=["unsharded", "sharded"])
 def cluster(request):

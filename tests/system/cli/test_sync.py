@@ -15,6 +15,8 @@ from lib.command_line import offline
 from lib.synced_prefix import MARKER, Prefix, first_json, intercepted, write_tree
 from lib.terminal import Terminal
 
+pytestmark = pytest.mark.timing("default")
+
 MIB = 1024 * 1024
 
 
@@ -29,6 +31,7 @@ def keys(cluster, request):
     return Prefix(cluster, request.node.originalname + "/")
 
 
+@pytest.mark.tier(1)
 def test_only_the_difference_is_shown_and_written(keys, tmp_path):
     files = {"same": "1", "a.b": "secret\r\n", "a/b": "", "a0": b"\xff\0", "bom": "\ufeffx"}
     keys.put("same", "1")
