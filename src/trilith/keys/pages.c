@@ -4,6 +4,7 @@
 
 #include <jansson.h>
 #include <stdlib.h>
+#include <string.h>
 
 #define PAGE_ITEMS_MAX 1000u
 
@@ -46,6 +47,9 @@ enum trilith_status pages_try_visit(const struct cli *cli, const struct pages_sc
         trilith_response_clear(out_response);
     }
     free(next.data);
+
+    /* The library reports the position only with the first page. */
+    if (options.at == position) memcpy(out_response->position, position, sizeof position);
     return TRILITH_OK;
 }
 

@@ -24,7 +24,8 @@ struct pages_scan {
 };
 
 /* Visits each page, and prints nothing. *out_response is the last response, which the caller
- * clears. If the visitor has ended the scan, the result is TRILITH_ERROR with an empty message. */
+ * clears. After a success, it has the position that the first page has got, if any. If the visitor
+ * has ended the scan, the result is TRILITH_ERROR with an empty message. */
 enum trilith_status pages_try_visit(const struct cli *cli, const struct pages_scan *scan,
                                     struct trilith_response *out_response);
 

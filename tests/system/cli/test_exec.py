@@ -10,7 +10,7 @@ from lib.cluster import Cluster, program, run_trilith
 from lib.command_line import LONG_TIMEOUT, offline
 from lib.mirrors import commit
 
-pytestmark = pytest.mark.tier(1)
+pytestmark = [pytest.mark.tier(1), pytest.mark.timing("default")]
 
 
 @pytest.fixture(scope="module")
@@ -75,7 +75,7 @@ def test_each_refused_key_is_named_with_its_cause(cluster, prefix):
         **dict.fromkeys(reserved, ("", "controls which code runs")),
         "INHERITED": ("", "already set"),
         "BINARY": ("secret\0", "NUL byte"),
-        "LARGE": ("x" * 32 * min(os.sysconf("SC_PAGESIZE"), 32768), "too large"),
+        "LARGE": ("x" * 32 * os.sysconf("SC_PAGESIZE"), "too large"),
     }
     commit(cluster, prefix, {name: value for name, (value, _) in cases.items()})
 

@@ -18,6 +18,8 @@ from lib.secured import add_token, replace
 from lib.shim import ALLOW_PRELOAD, Clock
 from lib.watches import MIB, write
 
+pytestmark = pytest.mark.timing("default")
+
 # A command that appends the name of its generation to the file in its argument, and then fails if
 # that generation has a file `broken`.
 RECORD = 'basename "$TRILITH_GENERATION" >>"$0"; ! [ -e "$TRILITH_GENERATION/broken" ]'
@@ -222,6 +224,19 @@ def test_the_files_stay_if_the_prefix_is_empty_unless_that_is_allowed(site):
     assert site.files() == {}
 
 
+def test_the_files_stay_if_another_cluster_responds_until_it_is_accepted(site, sharded_cluster):
+    site.commit({"a": "1"})
+    site.once()
+    site.cluster = sharded_cluster
+    site.commit({"a": "other"})
+    assert "the files are from cluster" in site.once(code=1)
+    assert site.files() == {"a": "1"}
+
+    (site.dir / ".trilith-cluster").unlink()
+    site.once()
+    assert site.files() == {"a": "other"}
+
+
 def test_a_file_that_cannot_be_written_is_tried_again(site):
     site.commit({"a": "1"})
     with site.follow() as mirror:
@@ -242,8 +257,8 @@ def test_only_what_was_written_is_flushed(site):
     site.once(*site.command)
     site.commit({"0": "2"})
     steps = site.once(*site.command, env=kill_at(0)).replace("step: ", "").split()
-    # The file, the generation and its name are flushed before the switch. The last rename is that
-    # of an old generation, which does not exist.
+    # The file, the generation and its name are flushed before the switch. The first rename looks for
+    # an incomplete generation.
     assert [step for step in steps if step != "pthread_create"] == [
         *("renameat", "fsync", "fsync", "fsync"),
         *("renameat", "fsync", "fork", "renameat", "fsync"),
@@ -360,8 +375,9 @@ def test_a_follower_publishes_each_valid_state(each_site):
 @pytest.mark.parametrize("each_site", ["unsharded", "tagged"], indirect=True)
 def test_an_idle_follower_gets_only_the_changes(each_site):
     site, node = each_site, each_site.cluster.nodes[0]
-    files = {"a": "1"}
-    site.commit(files)
+    files = dict.fromkeys("abc", "x" * 600_000)  # A read needs several pages.
+    for name, value in files.items():
+        site.commit({name: value})
     numbers = itertools.count(1)
 
     def follows_without_a_read():
@@ -375,9 +391,11 @@ def test_an_idle_follower_gets_only_the_changes(each_site):
         mirror.wait_files(files)
         assert reads_of(node) > 0
         mirror.wait_for(follows_without_a_read, "a change that needs no read")
+    assert "warning" not in mirror.log.read_text()
 
 
-def test_the_files_stay_during_an_outage_and_if_another_cluster_responds(new_cluster, tmp_path):
+@pytest.mark.tier(3)
+def test_a_follower_survives_an_outage_and_refuses_another_cluster(new_cluster, tmp_path):
     site = Site(new_cluster(1), "cfg/", tmp_path)
     node = site.cluster.nodes[0]
     site.commit({"a": "1"})
@@ -397,11 +415,9 @@ def test_the_files_stay_during_an_outage_and_if_another_cluster_responds(new_clu
         site.commit({"a": "other"})
         mirror.wait_logged("the files are from cluster")
         assert site.files() == {"a": "2"}
-    assert "the files are from cluster" in site.once(code=1)
 
-    (site.dir / ".trilith-cluster").unlink()
-    site.once()
-    assert site.files() == {"a": "other"}
+        (site.dir / ".trilith-cluster").unlink()
+        mirror.wait_files({"a": "other"})
 
 
 @pytest.mark.tier(3)
