@@ -228,6 +228,13 @@ void json_place_advance(struct json_place *place, struct bytes text)
         *place = (struct json_place){.line = place->line + 1, .column = 1};
         text = bytes_skip(text, (size_t)(end + 1 - text.data));
     }
+
+    /* One line may be a whole large file, so ASCII is counted in words. */
+    for (uint64_t word; text.count >= sizeof word; text = bytes_skip(text, sizeof word)) {
+        memcpy(&word, text.data, sizeof word);
+        if ((word & UINT64_C(0x8080808080808080)) != 0) break;
+        place->column += sizeof word;
+    }
     for (size_t i = 0; i < text.count; i++) place->column += (text.data[i] & 0xc0) != 0x80;
 }
 
@@ -253,9 +260,10 @@ const char *json_explain_byte(int byte)
  * the index is moved back to the comma. */
 static const char *explain_syntax(struct bytes text, size_t *index)
 {
-    if (*index == text.count) return json_explain_byte(EOF);
     size_t count = *index;
     while (count > 0 && ascii_is_json_space(text.data[count - 1])) count--;
+    if (*index == text.count) return count == 0 ? ": it is empty" : json_explain_byte(EOF);
+
     bool is_closing = text.data[*index] == '}' || text.data[*index] == ']';
     if (!is_closing || count == 0 || text.data[count - 1] != ',')
         return json_explain_byte(text.data[*index]);

@@ -17,8 +17,8 @@
  * are divided into two transactions, and so on, until the refused row is alone: then its line is
  * reported, and the import continues.
  *
- * All writes are conditional, so a request can be repeated even if its outcome is unknown. A dry run
- * only reads the keys, and counts a row as written where it would be.
+ * All writes are conditional, so a request can be repeated even if its outcome is unknown.
+ * A dry run only reads the keys, and counts a row as written where it would be.
  *
  * The main thread reads the input, and a pool of threads writes up to REQUESTS_MAX batches at a
  * time. One thread does all of the above for a batch. These invariants hold:
@@ -595,7 +595,7 @@ static struct trilith_client *create_client(const struct cli *cli)
 static void print_formats(void)
 {
     (void)fputs(
-        "Nothing was written. These formats are accepted, and --format names them:\n"
+        "These formats are accepted, and --format names them:\n"
         "  lines   {\"key\":TEXT,\"value\":VALUE} in each line, as from trilith scan -o json\n"
         "  export  such lines, and a last line {\"keys\":N}, as from trilith export\n"
         "  array   [{\"key\":TEXT,\"value\":VALUE},...]\n"
@@ -605,10 +605,24 @@ static void print_formats(void)
         "  consul  [{\"key\":TEXT,\"flags\":N,\"value\":BASE64},...], as from consul kv export\n"
         "To convert etcd's entries, whose keys are in base64, from an array (with -s, from "
         "lines):\n"
-        "  jq '{kvs: .}'\n"
-        "To keep the intact lines of a filtered or cut off export of Trilith (never of etcd):\n"
-        "  jq -cnR '[inputs | fromjson? | select(.key?)] | .[], {keys: length}'\n",
+        "  jq '{kvs: .}'\n",
         stderr);
+}
+
+/* The reason comes last, so that the advice does not bury it. */
+static void report_input(const struct import *import, const char *reason)
+{
+    const struct import_input *input = &import->input;
+    (void)fputs("Nothing was written.\n", stderr);
+    if (input->has_other_shape) {
+        print_formats();
+    } else if (input->format == IMPORT_EXPORT && input->entries_count > 0) {
+        (void)fputs(
+            "To keep the intact lines of a filtered or cut off export of Trilith (never of etcd):\n"
+            "  jq -cnR '[inputs | fromjson? | select(.key?)] | .[], {keys: length}'\n",
+            stderr);
+    }
+    (void)report_error("%s: %s", import->name, reason);
 }
 
 static bool fail_copy(void)
@@ -679,10 +693,7 @@ static bool check_input(struct import *import, FILE *in, FILE *copy)
 
     if (copy != NULL && (fflush(copy) != 0 || ferror(copy) != 0)) return fail_copy();
     if (step == IMPORT_STEP_END) return is_accepted;
-    (void)fprintf(stderr, "trilith: import: %s: %s\n", import->name, reason);
-    /* The reasons for other inputs have their own advice. */
-    enum import_format format = import->input.format;
-    if (ferror(in) == 0 && format != IMPORT_UNKNOWN && format != IMPORT_ENV) print_formats();
+    report_input(import, reason);
     return false;
 }
 

@@ -47,7 +47,7 @@ enum {
 /* What the block shows of its first object, which may be cut off or malformed. */
 struct outline {
     unsigned members;
-    bool is_indented;
+    bool is_free_form;
 };
 
 /* Case is ignored, so that {"Key":..,"Value":..} is refused instead of becoming two keys. */
@@ -70,7 +70,8 @@ static struct outline outline_of(struct bytes head)
     struct outline outline = {.members = 0};
     struct bytes string = bytes_of("");
     size_t depth = 0;
-    for (size_t i = 0; i < head.count; i++) {
+    size_t i = 0;
+    for (; i < head.count; i++) {
         uint8_t byte = head.data[i];
         if (byte == '"') {
             size_t begin = ++i;
@@ -78,16 +79,19 @@ static struct outline outline_of(struct bytes head)
             string = bytes_make(head.data + begin, TL_MIN(i, head.count) - begin);
         }
         if (byte == ':' && depth == 1) outline.members |= bit_of_member(string);
-        if (byte == '\n' && depth > 0) outline.is_indented = true;
+        if (byte == '\n' && depth > 0) outline.is_free_form = true;
         if (byte == '{' || byte == '[') depth++;
         if ((byte == '}' || byte == ']') && depth-- <= 1) break;
     }
+
+    for (i++; i < head.count && head.data[i] != '\n'; i++)
+        outline.is_free_form |= !ascii_is_json_space(head.data[i]);
     return outline;
 }
 
-bool import_format_is_indented(struct bytes head)
+bool import_format_is_free_form(struct bytes head)
 {
-    return outline_of(head).is_indented;
+    return outline_of(head).is_free_form;
 }
 
 static enum import_format detect_object(struct bytes head)
@@ -154,6 +158,21 @@ static void refuse_yaml(char *reason)
                    "print(json.dumps(yaml.load(sys.stdin.buffer, yaml.BaseLoader)))' < FILE");
 }
 
+/* Returns the byte that divides a key from its value: = for an .env file, a colon for YAML, and
+ * another byte for CSV. The name of the file decides, or else the line. Returns EOF if neither
+ * does. */
+static int find_separator(struct bytes line, const char *path)
+{
+    if (matches(path, "*.env")) return '=';
+    if (matches(path, "*.[ct]sv")) return ',';
+    if (matches(path, "*.yaml") || matches(path, "*.yml")) return ':';
+    if (bytes_have_prefix(line, bytes_of("-"))) return ':';
+
+    size_t index = find_any(line, "=:,;");
+    if (index == line.count) index = find_any(line, "\t");
+    return index < line.count ? line.data[index] : EOF;
+}
+
 enum import_format import_format_detect(struct bytes head, const char *path,
                                         char out_reason[IMPORT_REASON_BYTES])
 {
@@ -165,19 +184,14 @@ enum import_format import_format_detect(struct bytes head, const char *path,
         return IMPORT_OBJECT;
 
     struct bytes line = bytes_make(text.data, find_any(text, "\r\n"));
-    size_t index = find_any(line, "=:,;");
-    int separator = index < line.count ? line.data[index] : EOF;
+    int separator = find_separator(line, path);
     /* The comments of an .env file may fill the whole block. */
     bool has_only_comments = text.count == 0 && find_any(head, "#") < head.count;
-    if (matches(path, "*.[ct]sv")) {
-        refuse_csv(line, out_reason);
-    } else if (matches(path, "*.yaml") || matches(path, "*.yml")) {
+    if (separator == '=' || (separator == EOF && has_only_comments)) return IMPORT_ENV;
+
+    if (separator == ':') {
         refuse_yaml(out_reason);
-    } else if (separator == '=' || matches(path, "*.env") || has_only_comments) {
-        return IMPORT_ENV;
-    } else if (separator == ':' || bytes_have_prefix(line, bytes_of("-"))) {
-        refuse_yaml(out_reason);
-    } else if (separator == ',' || separator == ';' || find_any(line, "\t") < line.count) {
+    } else if (separator != EOF) {
         refuse_csv(line, out_reason);
     } else {
         (void)snprintf(out_reason, IMPORT_REASON_BYTES, "%s",

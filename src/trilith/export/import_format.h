@@ -31,7 +31,7 @@ enum import_format import_format_parse(const char *name, char out_reason[IMPORT_
  * IMPORT_UNKNOWN, the reason names the format and a converting command, if it can. */
 enum import_format import_format_detect(struct bytes head, const char *path,
                                         char out_reason[IMPORT_REASON_BYTES]);
-/* Returns whether the first JSON object of the block has a line end inside. */
-bool import_format_is_indented(struct bytes head);
+/* Returns whether the first JSON object of the block spans lines, or shares its line. */
+bool import_format_is_free_form(struct bytes head);
 
 #endif

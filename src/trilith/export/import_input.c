@@ -132,7 +132,7 @@ static const char *advice_of(const struct import_input *input)
 
 /* Fails the input because the current line or entry is no JSON, or does not have the shape of the
  * format. `what` may be `reason` itself. */
-static enum import_step fail_shape(const struct import_input *input, const char *what, char *reason)
+static enum import_step fail_shape(struct import_input *input, const char *what, char *reason)
 {
     const char *verdict = "cannot be imported";
     if (input->format == IMPORT_ETCD) verdict = "is not in the format of etcdctl get -w json";
@@ -140,12 +140,13 @@ static enum import_step fail_shape(const struct import_input *input, const char 
     char copy[IMPORT_REASON_BYTES];
     (void)snprintf(copy, sizeof copy, "%s", what);
     if (!check_item(input, reason)) return IMPORT_STEP_FAILED;
+    input->has_other_shape = true;
     return explain(IMPORT_STEP_FAILED, reason, "%s %" PRIu64 " %s: %s%s", import_input_unit(input),
                    input->position, verdict, copy, advice_of(input));
 }
 
 /* Returns the step for the result of making a row from the current item. */
-static enum import_step step_of_kind(const struct import_input *input, enum import_kind kind,
+static enum import_step step_of_kind(struct import_input *input, enum import_kind kind,
                                      char *reason)
 {
     if (kind == IMPORT_ROW) return IMPORT_STEP_ROW;
@@ -274,7 +275,7 @@ static enum import_step next_line(struct import_input *input, struct import_row 
                        input->position);
     }
 
-    if (!input->is_indented) {
+    if (!input->is_free_form) {
         read_line(input);
     } else if (!read_value(input)) {
         return fail_syntax(input, ": expected an object", reason);
@@ -582,7 +583,7 @@ void import_input_init(struct import_input *input, FILE *in, FILE *copy)
     input->place_at = mark_bytes; /* The byte-order mark has no column. */
     if (mark_bytes > 0) advance(input, mark_bytes);
 
-    input->is_indented = import_format_is_indented(buffered(input));
+    input->is_free_form = import_format_is_free_form(buffered(input));
     input->format = import_format_detect(buffered(input), "", input->refusal);
 }
 

@@ -29,11 +29,12 @@ struct import_input {
     uint64_t leases_count;     /* the rows that had a lease */
     uint64_t values_count;     /* the rows of etcd or Consul that had a value */
     uint64_t flags_count;      /* the rows that had flags in Consul */
+    uint64_t entries_count;    /* the lines or entries with a key */
+    bool has_other_shape;      /* true if the input has failed at JSON that is no entry */
     /* The remaining fields are private. */
     char refusal[IMPORT_REASON_BYTES]; /* why the format is IMPORT_UNKNOWN */
     const char *encoding_error;        /* NULL unless the input is UTF-16 or UTF-32 */
     bool is_chosen;                    /* true if the user has named the format */
-    uint64_t entries_count;            /* the lines or entries with a key */
     uint64_t encoded_count; /* the first entries of an array, as far as they look like etcd's */
     uint8_t buffer[IMPORT_BUFFER_BYTES]; /* the last block that was read */
     size_t buffer_count;
@@ -44,7 +45,7 @@ struct import_input {
     struct json_place item_place; /* where the item begins */
     struct json_place place;      /* the place of buffer[place_at] */
     size_t place_at;
-    bool is_indented;       /* true if the objects of the lines may have line ends inside */
+    bool is_free_form;      /* true if brackets delimit the objects, instead of line ends */
     bool is_too_long;       /* true if the item was cut at IMPORT_ITEM_BYTES_MAX */
     bool is_begun;          /* true after the first bracket, or when an .env file has been read */
     bool is_in_list;        /* true inside the array of entries, or the object of keys */
@@ -66,7 +67,8 @@ enum import_step {
 /* `copy` may be NULL. The caller checks it for write errors. */
 void import_input_init(struct import_input *input, FILE *in, FILE *copy);
 /* Chooses the format before the first row is read. `path` is the name of the file, and `format` is
- * the text of --format, or NULL to detect the format. Returns false, with a reason, if no format has that name. */
+ * the text of --format, or NULL to detect the format. Returns false, with a reason, if no format
+ * has that name. */
 bool import_input_choose(struct import_input *input, const char *path, const char *format,
                          char out_reason[IMPORT_REASON_BYTES]);
 void import_input_deinit(struct import_input *input);

@@ -323,7 +323,7 @@ def test_import_of_another_format_writes_nothing(new_cluster):
         for source in (path, "-"):
             done = run_trilith(cluster.nodes, "import", source, input=text.encode())
             assert trilith(cluster.nodes, "scan", "--count").stdout == b"0\n", name
-            assert done.returncode == 1 and b"These formats are accepted" in done.stderr, (
+            assert done.returncode == 1 and b"Nothing was written" in done.stderr, (
                 name,
                 done,
             )
@@ -336,9 +336,9 @@ def test_suggested_conversions_work(new_cluster):
         json.dumps([{"key": encode(b"a"), "mod_revision": 2, "value": encode(b"1")}]),
         '{"key":"c","value":"3"}\n{"key":"d","val',
     )
-    for i, text in enumerate(inputs):
+    for text in inputs:
         advice = trilith(cluster.nodes, "import", "-", code=1, text=text.encode()).stderr.decode()
-        command = re.findall(r"^  (jq .*)", advice, re.MULTILINE)[i]
+        command = re.findall(r"^  (jq .*)", advice, re.MULTILINE)[0]
         converted = subprocess.check_output(command, shell=True, input=text.encode())
         trilith(cluster.nodes, "import", "-", text=converted)
     assert trilith(cluster.nodes, "scan").stdout == b"a\t1\nc\t3\n"

@@ -262,11 +262,12 @@ Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
     assert_refused("{\"then\":[}", 400, "invalid_json",
                    "the body is not valid JSON at line 1, column 10");
     assert_refused(NULL, 400, "invalid_json",
-                   "the body is not valid JSON at line 1, column 1: it is cut off");
+                   "the body is not valid JSON at line 1, column 1: it is empty");
     assert_refused("{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"[\","
                    "\"content_type\":\"application/json\"}]}",
                    400, "invalid_json",
-                   "then[0]: content_type is application/json, but the value is not valid JSON");
+                   "then[0]: content_type is application/json, but the value is not valid JSON "
+                   "at line 1, column 2: it is cut off");
 }
 
 /* Posts a transaction of `count` puts, whose keys are the prefix and a number. */

@@ -151,7 +151,9 @@ Test(import_input, files_of_windows_and_of_editors_are_read)
     static const char *const texts[] = {
         "\r\n{\"key\":\"a\",\"value\":\"1\"}\r\n \r\n{\"keys\":1}\r\n\r\n",
         "{\r\n \"key\": \"a\",\r\n \"value\": \"1\"\r\n}\r\n{\r\n \"keys\": 1\r\n}\r\n",
-        "\r\n[\r\n{\"key\":\"a\",\"value\":\"1\"}\r\n\r\n]\r\n", "{\r\n\"a\": 1\r\n}\r\n",
+        "\r\n[\r\n{\"key\":\"a\",\"value\":\"1\"}\r\n\r\n]\r\n",
+        "{\r\n\"a\": 1\r\n}\r\n",
+        "{\"key\":\"a\",\"value\":\"1\"}\r{\"keys\":1}\r",
         "\r\n# one\r\nexport a=1\r\n\r\n"};
     for (size_t i = 0; i < TL_COUNT_OF(texts); i++) {
         char marked[128];
