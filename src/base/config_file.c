@@ -17,6 +17,7 @@
 #define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 #define BLANKS " \t"
 #define EXPORT "export"
+#define NO_BREAK_SPACE "\xc2\xa0"
 
 bool config_file_load(FILE *in, struct strbuf *content)
 {
@@ -108,8 +109,13 @@ static const char *find_mistake(const char *value)
 {
     if (value[0] == '~') return "~ is not expanded; write the full path";
     if (value[0] == '$') return "$ is not expanded; write the value itself";
+
+    struct bytes text = bytes_of(value), space = bytes_of(NO_BREAK_SPACE);
+    struct bytes end = bytes_skip(text, text.count - TL_MIN(text.count, space.count));
+    if (bytes_have_prefix(text, space) || bytes_equal(end, space))
+        return "remove the no-break space (U+00A0) before or after the value";
+
     /* The typographic quotes, U+2018 to U+201F, begin with these bytes. */
-    struct bytes text = bytes_of(value);
     bool is_typographic = bytes_have_prefix(text, bytes_of("\xe2\x80")) &&
                           has_at(text, 2, "\x98\x99\x9a\x9b\x9c\x9d\x9e\x9f");
     return is_typographic || has_at(text, 0, "\"'") ? "remove the quotes" : NULL;

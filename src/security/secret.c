@@ -15,6 +15,7 @@
 #include <unistd.h>
 
 #include "trilith/base/ascii.h"
+#include "trilith/base/utf8.h"
 
 #define OPEN_LINE "open"
 
@@ -167,6 +168,18 @@ static bool read_regular(int fd, char *text, size_t bytes_max, size_t *out_bytes
     return refuse(out_message, "the file is larger than %zu bytes", bytes_max);
 }
 
+/* Removes a byte-order mark from the text, and refuses other encodings. */
+static bool remove_mark(char *text, size_t *bytes, char out_message[SECRET_MESSAGE_BYTES])
+{
+    struct bytes rest = bytes_make(text, *bytes);
+    const char *error = utf8_begin_file(&rest);
+    if (error != NULL) return refuse(out_message, "%s", error);
+    memmove(text, rest.data, rest.count);
+    OPENSSL_cleanse(text + rest.count, *bytes - rest.count);
+    *bytes = rest.count;
+    return true;
+}
+
 char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes, mode_t *out_mode,
                        char out_message[SECRET_MESSAGE_BYTES])
 {
@@ -179,7 +192,7 @@ char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes, mo
         text != NULL && read_regular(fd, text, bytes_max, out_bytes, out_mode, out_message);
     if (fd >= 0) (void)close(fd); /* opened for reading: no write can be lost */
 
-    if (is_read) {
+    if (is_read && remove_mark(text, out_bytes, out_message)) {
         text[*out_bytes] = '\0';
         return text;
     }

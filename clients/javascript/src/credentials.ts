@@ -16,12 +16,17 @@ export interface Files {
 
 /** Reads a file, if there is a path. Errors omit the path, which may be a secret that was passed by mistake. */
 function read(what: string, path?: string): string | undefined {
+  let text;
   try {
-    return path === undefined ? undefined : readFileSync(path, "utf8");
+    text = path === undefined ? undefined : readFileSync(path, "utf8");
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     throw new TypeError(`cannot read the ${what} (${code}); expected the name of a readable file`);
   }
+  if (text?.includes("\0")) {
+    throw new TypeError(`the file of the ${what} is not UTF-8 text; convert UTF-16 with: iconv -f UTF-16 -t UTF-8`);
+  }
+  return text;
 }
 
 /** Calls `load` if all files can be read repeatedly, which a pipe cannot. */

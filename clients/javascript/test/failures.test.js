@@ -157,6 +157,15 @@ test("a token that stays invalid is retried only for a while", async (t) => {
   }
 });
 
+test("a token file is UTF-8, with or without a byte-order mark", async (t) => {
+  const { address, requests } = await serve(t, () => "ok");
+  writeFileSync("token", `\ufeff${TOKEN}\r\n`, "utf16le");
+  await assert.rejects(async () => open(t, `http://${address}`, { tokenFile: "token" }), /iconv -f UTF-16/);
+  writeFileSync("token", `\ufeff${TOKEN}\r\n`);
+  await (await open(t, `http://${address}`, { tokenFile: "token" })).get("k");
+  assert.equal(requests[0].headers.authorization, `Bearer ${TOKEN}`);
+});
+
 test("64 calls are in progress at once, and close ends them and those that wait", async (t) => {
   const { address, requests } = await serve(t, () => {
     if (new Set(requests.map(({ url }) => url)).size === 64) db.close();

@@ -540,6 +540,14 @@ class Requests(Base):
                 await db.get("k")
         self.assertEqual(len(server.requests), 1)
 
+    async def test_a_token_file_is_utf_8_with_or_without_a_mark(self):
+        server = await self.server("ok")
+        self.token_file().write_text(f"{TOKEN}\r\n", "utf-16")
+        with self.assertRaisesRegex(ValueError, "iconv -f UTF-16"):
+            self.client(server)
+        self.token_file().write_text(f"{TOKEN}\r\n", "utf-8-sig")
+        await self.client(server).get("k")
+
     async def test_concurrency_is_bounded(self):
         server = await self.server(*["ok"] * 200)
         db = self.client(server)

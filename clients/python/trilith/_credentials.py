@@ -11,6 +11,7 @@ from ._runtime import now
 
 CHECK_SECONDS = 1.0  # the time after which the files are read again
 GRACE_SECONDS = 3.0  # the time for which refusals are retried
+_CONVERSION = "convert UTF-16 with: iconv -f UTF-16 -t UTF-8"
 
 
 class Files(NamedTuple):
@@ -28,7 +29,9 @@ def _checked_token(text: str) -> str:
 
 def _read_token(path: pathlib.Path) -> str:
     try:
-        return _checked_token(path.read_text("latin-1"))
+        return _checked_token(path.read_text("utf-8-sig"))
+    except UnicodeDecodeError:
+        raise ValueError(f"the token file is not UTF-8; {_CONVERSION}") from None
     except OSError as error:
         # The path is omitted, because it may be a token that was passed by mistake.
         raise OSError(error.errno, f"cannot read the token file: {error.strerror}") from None
@@ -46,7 +49,7 @@ def _tls_context(files: Files) -> ssl.SSLContext:
             context.load_cert_chain(files.cert, files.key, password="")
     except OSError as error:
         raise ValueError(
-            f"ca, client_cert and client_key must name readable PEM files: {error}"
+            f"ca, client_cert and client_key must name readable PEM files in UTF-8: {error}"
         ) from error
     return context
 

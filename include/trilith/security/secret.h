@@ -55,8 +55,8 @@ bool secrets_read(const char *path, struct secrets *out_secrets,
                   char out_message[SECRET_MESSAGE_BYTES]);
 
 /* Reads a regular file of at most bytes_max bytes, and never waits for a pipe or a device. Returns
- * the content with a NUL after it, which the caller frees with secret_text_free(), or NULL.
- * `out_mode` receives the permission bits of the opened file, and may be NULL. */
+ * the content, without a byte-order mark and with a NUL after it, or NULL. The caller frees it with
+ * secret_text_free(). `out_mode` receives the permission bits of the opened file, or is NULL. */
 char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes, mode_t *out_mode,
                        char out_message[SECRET_MESSAGE_BYTES]);
 /* Overwrites and frees the text. Accepts NULL. */

@@ -14,6 +14,7 @@
 #include "trilith/base/alloc.h"
 #include "trilith/base/config_file.h"
 #include "trilith/base/duration.h"
+#include "trilith/base/utf8.h"
 #include "trilith/base/variables.h"
 
 #define DEFAULT_PATH "/etc/trilith/backup.conf"
@@ -275,12 +276,15 @@ static bool read_keys(struct settings *settings, bool is_signing)
     if (value_of(name)[0] == '\0' || (is_signing && settings->ends_signatures)) return true;
     struct strbuf content = {.count = 0};
     bool is_read = watch_file(settings, value_of(name), &content);
-    FILE *in = is_read ? fmemopen(content.data, content.count, "rb") : NULL;
+    struct bytes text = strbuf_bytes(&content);
+    const char *error = utf8_begin_file(&text);
+    FILE *in = is_read ? fmemopen((void *)text.data, text.count, "rb") : NULL;
     bool is_valid = in != NULL && manifest_keys_read(&settings->keys, in, is_signing);
     if (in != NULL) (void)fclose(in);
     strbuf_clear(&content);
 
     if (!is_read) return report_error("%s must be a file that this user can read", name);
+    if (error != NULL) return report_error("%s: %s", name, error);
     return is_valid ||
            report_error("%s must be a file with %s", name,
                         is_signing ? "an Ed25519 private key in PEM, without a passphrase"

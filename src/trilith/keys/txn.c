@@ -6,6 +6,8 @@
 #include <string.h>
 
 #include "../common/cli.h"
+#include "../common/report.h"
+#include "trilith/base/utf8.h"
 
 static const char *outcome_of(const json_t *result, char *out_text, size_t text_bytes)
 {
@@ -107,8 +109,16 @@ int cli_txn(struct cli *cli)
     if (!read_txn(cli, &json, &json_bytes)) {
         return TRILITH_ERROR;
     }
+    struct bytes text = bytes_make(json, json_bytes);
+    const char *error = utf8_begin_file(&text);
+    if (error != NULL) {
+        free(json);
+        (void)report_error("%s", error);
+        return TRILITH_ERROR;
+    }
+
     struct trilith_response response;
-    enum trilith_status status = trilith_txn_json(cli->client, (const char *)json, json_bytes,
+    enum trilith_status status = trilith_txn_json(cli->client, (const char *)text.data, text.count,
                                                   &cli->options->write, &response);
     free(json);
     bool has_result = status == TRILITH_OK || status == TRILITH_CONDITION_FAILED;

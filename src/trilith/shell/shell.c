@@ -11,6 +11,8 @@
 
 #include "shell.h"
 #include "../cluster/cluster.h"
+#include "../common/report.h"
+#include "trilith/base/utf8.h"
 
 #define TIMEOUT_MS 30000u        /* long enough for elections and for a node to restart */
 #define IDLE_TIMEOUT_S 6u        /* a working node responds within its --request-timeout of 5 s */
@@ -126,14 +128,15 @@ static void follow(struct shell *shell)
 /* ---- lines ---- */
 
 /* Reads a line from standard input. An overlong line is cut after SHELL_LINE_BYTES_MAX + 1 bytes,
- * so that the caller can detect it. Returns false at the end of input. */
+ * so that the caller can detect it. CR also ends a line, so CRLF adds an empty one. Returns false
+ * at the end of input. */
 static bool read_line(struct shell *shell)
 {
     strbuf_cut(&shell->line, 0);
     strbuf_add(&shell->line, bytes_of(""));
     int c = getc_unlocked(stdin);
     if (c == EOF) return false;
-    for (; c != EOF && c != '\n'; c = getc_unlocked(stdin)) {
+    for (; c != EOF && c != '\n' && c != '\r'; c = getc_unlocked(stdin)) {
         if (shell->line.count <= SHELL_LINE_BYTES_MAX) strbuf_add_byte(&shell->line, (uint8_t)c);
     }
     return true;
@@ -182,11 +185,27 @@ static struct bytes trim(struct bytes line)
     return line;
 }
 
+/* Removes the byte-order mark from the first line of a script. Returns false after it has reported
+ * another encoding. */
+static bool begin_script(struct shell *shell)
+{
+    struct bytes text = strbuf_bytes(&shell->line);
+    const char *error = utf8_begin_file(&text);
+    if (error != NULL) return report_error("standard input: %s", error);
+    memmove(shell->line.data, text.data, text.count);
+    strbuf_cut(&shell->line, text.count);
+    return true;
+}
+
 /* Returns the exit code of the last line that failed. */
 static int run_lines(struct shell *shell, struct shell_editor *editor)
 {
     int last_code = TRILITH_OK;
+    bool is_first = editor == NULL;
     while (editor != NULL ? shell_editor_read(editor) : read_line(shell)) {
+        if (is_first && !begin_script(shell)) return TRILITH_USAGE;
+        is_first = false;
+
         struct bytes line = trim(strbuf_bytes(&shell->line));
         if (bytes_equal(line, bytes_of("exit")) || bytes_equal(line, bytes_of("quit"))) break;
         if (line.count == 0 && shell->line.count <= SHELL_LINE_BYTES_MAX) continue;

@@ -249,6 +249,8 @@ def test_only_intact_backups_are_restored(site):
         .decode()
         .endswith(f"{newest.name} {newest.stat().st_size}\n")
     )
+    identity = site.dir / "first.key"
+    identity.write_text(identity.read_text().replace("\n", " \n \n"), "utf-8-sig", newline="\r\n")
     content = finish(site.start("backup", "--archive", "--identity", "first.key", "-"))
     assert b"granite" in content
 
