@@ -30,7 +30,9 @@ nav:
       - Examples, and C: source/examples/README.md
       - Rules of all libraries: libraries.md
       - Watches, locks and leases: watches.md
+      - From Git to every host: delivery.md
       - Versions of keys: versions.md
+      - Importing files: import.md
       - etcd's API: etcd.md
   - Guides for operators:
       - Production checklist: operations/checklist.md

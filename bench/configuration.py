@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Measures `trilith sync` and `trilith mirror` on three nodes, with files of 256 bytes.
+"""Measures `trilith sync` and `trilith mirror` with files of 256 bytes.
 
-Each column is a cluster without shards, or one with shards and a prefix with or without a {tag}.
+Each column is a cluster of three nodes without shards, or one of two shards with three nodes each
+and a prefix with or without a {tag}.
 A cell has the median time of the rounds, and the largest peak memory of one command.
 
 A sync has one changed file. The time of a reload begins when one key's write is sent, and ends when
@@ -75,7 +76,8 @@ def run_mirrors(cluster: Cluster, prefix: str, count: int, output: int) -> Itera
         parent = stack.enter_context(tempfile.TemporaryDirectory(dir=cluster.dir))
         pids = []
         for number in range(count):
-            endpoints = ",".join(addresses[number % 3 :] + addresses[: number % 3])
+            first = number % len(addresses)
+            endpoints = ",".join(addresses[first:] + addresses[:first])
             command = [program("trilith"), "-e", endpoints, "--timeout", f"{SILENCE_S_MAX}s"]
             command += ["mirror", prefix, f"{parent}/{number}", "--follow", "--", "date", "+%s.%N"]
             process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=output)
@@ -131,9 +133,9 @@ def measure_reload(cluster: Cluster, prefix: str, mirrors: int, rounds: int) -> 
 
 
 def measure(layout: str, args: argparse.Namespace) -> dict[str, str]:
-    options, root = LAYOUTS[layout]
+    has_shards, root = LAYOUTS[layout]
     syncs, reloads = {}, {}
-    with Cluster(3, options) as cluster:
+    with Cluster(6, ["--shards", "2"]) if has_shards else Cluster(3) as cluster:
         for files in args.files:
             prefix = f"{root}{files}/"
             source = fill(cluster, prefix, files)

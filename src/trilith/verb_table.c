@@ -284,13 +284,13 @@ const struct verb verbs[] = {
                  "export --versions --until 'yesterday 14:30' --prefix cfg/ -\n"
                  "export --format etcd snapshot.db"},
     {"import", NULL, "FILE|-",
-     "check a whole export, and then write its keys into the cluster; also reads the output of "
-     "`etcdctl get -w json` and `consul kv export`",
+     "check a whole file, and then write its keys into the cluster; reads an export, JSON, .env, "
+     "and the output of `etcdctl get -w json` and `consul kv export`",
      cli_import, 1, 1,
      .options = BIT(OPTION_IF_ABSENT) | BIT(OPTION_LEASED) | BIT(OPTION_NO_ROUTING) |
                 BIT(OPTION_PREFIX) | BIT(OPTION_DRY_RUN) | BIT(OPTION_FORMAT),
      .timeout_ms = LONG_TIMEOUT_MS,
-     .summary = "read keys from an export of Trilith, etcd or Consul",
+     .summary = "read keys from an export, JSON, .env, etcd or Consul",
      .examples = "import --if-absent shop.jsonl"},
 
     {"status", NULL, "",

@@ -243,7 +243,7 @@ LONG = [
     large("long_keys", "-k memory", watches=100_000),
     large("loop_latency", seconds=10),
     large("members", rounds=5),
-    large("mirror_faults", rounds=20),
+    large("mirror_faults", rounds=20, shards=2),
     large("power_cut", "-k random_cuts", cuts=100),
     large("recover", "-k kill", kills=1000),
     large("redo", "-k all_nodes", cuts=25),

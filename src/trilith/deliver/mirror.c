@@ -17,11 +17,13 @@
 
 #include "../archive/pipeline.h"
 #include "../common/report.h"
+#include "../load/leaders.h"
 #include "mirror_dir.h"
 #include "program.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/clock.h"
 #include "trilith/base/utf8.h"
+#include "trilith/client/client_credentials.h"
 
 #define NEVER UINT64_MAX
 #define PAUSE_MS_MIN 250u
@@ -326,16 +328,40 @@ static int run_tasks(struct mirror *mirror)
     return code;
 }
 
+/* Returns the endpoint that leads the tablet of a prefix with a tag, or else the first endpoint. A
+ * node of another shard would learn of each change only from the leader's next report. */
+static const char *find_nearest_endpoint(const struct cli *cli, const char *prefix)
+{
+    static struct leaders leaders;
+    if (!prefix_has_tag(prefix) || !leaders_read(cli->endpoints, cli->credentials, &leaders))
+        return cli->endpoints;
+
+    const struct bytes leader = bytes_of(leaders.addresses[tablet_of_key(bytes_of(prefix)) - 1]);
+    for (const char *at = cli->endpoints; *at != '\0'; at += *at == ',') {
+        const char *address = at + strlen(client_scheme_of(at));
+        if (bytes_equal(leader, bytes_make(address, strcspn(address, ",")))) return at;
+        at += strcspn(at, ",");
+    }
+    return cli->endpoints;
+}
+
 /* Follows the prefix until a signal ends the process, which is safe at any point. Returns an exit
  * code if the directory is lost. */
 static int follow(struct mirror *mirror)
 {
+    struct cli *cli = mirror->cli;
+    const char *first = find_nearest_endpoint(cli, mirror->dir.prefix);
+    struct strbuf endpoints = {.count = 0};
+    strbuf_add(&endpoints, bytes_of(first));
+    if (first != cli->endpoints)
+        strbuf_printf(&endpoints, ",%.*s", (int)(first - 1 - cli->endpoints), cli->endpoints);
+
     /* The command line's client binds itself to one cluster for good. This client moves on when its
      * cluster is gone, and the directory's record decides whether the next one is accepted. */
-    struct cli *cli = mirror->cli;
     trilith_client_destroy(cli->client);
-    cli->client = cli_connect(cli, cli->endpoints, cli->timeout_ms);
+    cli->client = cli_connect(cli, (const char *)endpoints.data, cli->timeout_ms);
     TL_ASSERT(cli->client != NULL);
+    strbuf_clear(&endpoints);
 
     while (mirror_dir_is_in_place(&mirror->dir)) {
         (void)run_tasks(mirror);

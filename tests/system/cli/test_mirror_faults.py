@@ -23,6 +23,7 @@ INTERRUPTED = (4, 5, 6)
 
 class Settings:
     rounds = 1  # the number of times that a node is killed; a round has ten syncs
+    shards = 1  # each shard has three nodes
 
 
 class Source:
@@ -99,7 +100,10 @@ def sync(cluster, source, prefixes, fault=None):
     "layouts", [["unsharded"], ["tagged", "untagged"]], ids=["unsharded", "with_shards"]
 )
 def test_each_state_of_a_mirror_is_one_commit(new_cluster, layouts, tmp_path, seed, settings):
-    cluster = new_cluster(3, LAYOUTS[layouts[0]][0])
+    if layouts == ["unsharded"]:
+        cluster = new_cluster(3)
+    else:
+        cluster = new_cluster(3 * settings.shards, ["--shards", str(settings.shards)])
     prefixes = [LAYOUTS[layout][1] for layout in layouts]
     chooser, is_over = random.Random(seed), threading.Event()
     source = Source(tmp_path / "source", chooser)
@@ -109,7 +113,7 @@ def test_each_state_of_a_mirror_is_one_commit(new_cluster, layouts, tmp_path, se
         stack.callback(is_over.set)
         readers = []
         for number, prefix in enumerate(prefixes * 2):
-            nodes = chooser.sample(cluster.nodes, 3)
+            nodes = chooser.sample(cluster.nodes, len(cluster.nodes))
             mirror = stack.enter_context(Mirror(nodes, prefix, tmp_path / f"mirror{number}"))
             readers.append(Reader(mirror, source.states, pool, is_over))
 

@@ -19,6 +19,7 @@ import http.client
 import itertools
 import json
 import os
+import pathlib
 import re
 import shlex
 import shutil
@@ -182,6 +183,18 @@ class Setting:
     def rule(self, prefix):
         """Keeps lasting versions of the keys with this prefix."""
         run("trilith", "versions", "keep", prefix, "--count", "20")
+
+    def web_host(self):
+        """Lets the page commit to Git, and start nginx without its package or a second user."""
+        if not all(map(shutil.which, ("git", "m4", "nginx"))):
+            pytest.skip("not installed: git, m4 or nginx")
+        for role in "AUTHOR", "COMMITTER":
+            os.environ.update({f"GIT_{role}_NAME": "ann", f"GIT_{role}_EMAIL": "ann@example.org"})
+        os.makedirs(f"{DATA}/nginx")
+        wrapper = pathlib.Path(DATA, "nginx/nginx")
+        wrapper.write_text(f'#!/bin/sh\nexec {shutil.which("nginx")} -g "user root;" "$@"\n')
+        wrapper.chmod(0o755)
+        os.environ["PATH"] = f"{wrapper.parent}:{os.environ['PATH']}"
 
     def saved(self, path):
         """Writes a backup of the main test cluster, which also flushes the tables of its first
