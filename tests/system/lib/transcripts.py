@@ -15,7 +15,7 @@ PATIENCE_S = 30
 CODES = re.compile(r"\x1b\[[0-9;]*[mK]")
 CHANGES = re.compile(
     r"-X|-d |scripts/lab (?!exec)|docker (?!exec)|partition\.sh|reconnect\.sh| put | fault (?!print)"
-    "|leader transfer|members (add|remove)|import|backup |restore|sleep"
+    "|leader transfer|members (add|remove)|import|backup |restore|sleep|--yes"
 )
 SIZE = r"\([\d.]+ (bytes|KiB|MiB)\)"
 VARYING = (
