@@ -39,7 +39,7 @@ static const struct {
     {"lease", "...", "the time to live is an option: `lease grant --ttl 60s`"},
     {"lease", "keep-alive", "use `lease keep ID`"},
     {"lease", "timetolive", "use `lease show ID`"},
-    {"lease", "list", "leases cannot be listed here; `lease show ID` shows one lease"},
+    {"exec mirror", "...", "write -- before the command"},
     {"txn", "-i --interactive", "`txn FILE` reads a transaction as JSON with if, then and else"},
     {"restore", "--data-dir", "start a new cluster first; `restore FILE` loads the backup into it"},
     {"members", "promote --peer-urls --learner",

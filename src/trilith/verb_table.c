@@ -183,7 +183,7 @@ const struct verb verbs[] = {
      2, 2, .options = OPTIONS_SYNC | BIT(OPTION_FORMAT), .timeout_ms = LONG_TIMEOUT_MS,
      .heading = "Configuration", .summary = "make a prefix equal to a directory or a file",
      .examples = "sync ./config cfg/ --dry-run\n"
-                 "sync app.env cfg/env/ --yes"},
+                 "sync app.env env/ --yes"},
     {"mirror", NULL, "PREFIX DIR [-- COMMAND...]",
      "write the keys with this prefix to DIR/current, and run a command after each change",
      cli_mirror, 2, 2, .options = BIT(OPTION_FOLLOW) | BIT(OPTION_MODE) | BIT(OPTION_ALLOW_EMPTY),
@@ -193,7 +193,7 @@ const struct verb verbs[] = {
      "run a command with the keys of this prefix as further environment variables", cli_exec, 1, 1,
      .options = BIT(OPTION_ALLOW_EMPTY), .is_standalone = true, .runs_program = true,
      .summary = "run a command with a prefix as its environment",
-     .examples = "exec cfg/env/ -- ./server"},
+     .examples = "exec env/ -- ./server"},
 
     {"lease", "grant", "", "create a lease with --ttl, and print its id", cli_lease, 1, 1,
      .options = BIT(OPTION_TTL) | BIT(OPTION_TAG) | BIT(OPTION_IDEMPOTENCY_KEY),

@@ -36,6 +36,7 @@ struct environment {
     uint32_t variables_count;
     size_t bytes; /* the space that the variables need in the new process */
     uint32_t refusals_count;
+    bool has_permanent_key;
 };
 
 /* Returns why a key cannot become a variable, or NULL. `name` is a copy of the item's name. */
@@ -88,6 +89,7 @@ static bool add_variable(void *context, const struct prefix_item *item)
         return refuse(environment, item->name, obstacle);
     }
 
+    environment->has_permanent_key |= !item->is_expiring;
     strbuf_add_byte(&variable, '=');
     strbuf_add(&variable, item->value);
     environment->variables =
@@ -108,7 +110,7 @@ static int read_environment(const struct cli *cli, struct environment *environme
     int code = prefix_read(cli, environment->prefix, add_variable, environment);
     if (code != TRILITH_OK) return code;
     if (environment->refusals_count > 0) return TRILITH_ERROR;
-    if (environment->variables_count > 0 || cli->options->config.allows_empty) return TRILITH_OK;
+    if (environment->has_permanent_key || cli->options->config.allows_empty) return TRILITH_OK;
     (void)report_error(PREFIX_EMPTY_FORMAT, environment->prefix);
     return TRILITH_ERROR;
 }

@@ -31,6 +31,15 @@ int generation_open_folder(int dir_fd, const char *path)
     return openat(dir_fd, path, READ_FLAGS | O_DIRECTORY);
 }
 
+int generation_open(int dir_fd, const char *name)
+{
+    struct stat dir, old;
+    if (fstat(dir_fd, &dir) != 0 || fstatat(dir_fd, name, &old, AT_SYMLINK_NOFOLLOW) != 0)
+        return -1;
+    bool has_group = (dir.st_mode & S_ISGID) == 0 || old.st_gid == dir.st_gid;
+    return has_group ? generation_open_folder(dir_fd, name) : -1;
+}
+
 /* ---- comparing ---- */
 
 static bool has_content(int fd, struct bytes value)

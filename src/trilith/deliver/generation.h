@@ -18,6 +18,10 @@ mode_t generation_folder_mode(mode_t mode);
 /* Opens a directory that is not a symbolic link. Returns -1 with errno set after a failure. */
 int generation_open_folder(int dir_fd, const char *path);
 
+/* Opens a generation whose files the next one may share. Returns -1 if it is missing, or if it
+ * lacks the group that the directory passes on to new files. */
+int generation_open(int dir_fd, const char *name);
+
 /* Returns whether the open generation has exactly the tree's files, with the permissions `mode`. */
 bool generation_is_equal(int fd, const struct tree *tree, mode_t mode);
 

@@ -86,6 +86,14 @@ static void report_trouble(struct mirror *mirror, struct bytes cause, struct str
     strbuf_clear(error);
 }
 
+/* Returns whether the tree may be published as far as its size is concerned. Keys that expire do
+ * not count, because a lock would otherwise hide the loss of all files. */
+static bool has_enough_keys(const struct mirror *mirror)
+{
+    return json_object_size(mirror->tree.permanent) > 0 ||
+           mirror->cli->options->config.allows_empty;
+}
+
 /* ---- watching ---- */
 
 static bool apply_item(void *context, const struct prefix_item *item)
@@ -119,7 +127,7 @@ static bool on_line(void *context, const struct trilith_watch_line *line)
     /* One read skips a whole backlog. A command for each commit might never catch up. */
     bool is_backlog = clock_monotonic_ms() - mirror->watched_ms < BACKLOG_MS;
     bool spans_tablets = strchr(line->position, '.') != NULL && !prefix_has_tag(prefix);
-    if (!is_valid || is_backlog || spans_tablets) {
+    if (!is_valid || is_backlog || spans_tablets || !has_enough_keys(mirror)) {
         mirror->read.due_ms = 0;
         mirror->publish.due_ms = NEVER;
     } else {
@@ -213,8 +221,7 @@ static int read_prefix(struct mirror *mirror)
 static bool check_tree(struct mirror *mirror, struct strbuf *out_error)
 {
     if (!tree_check(&mirror->tree, out_error)) return false;
-    if (json_object_size(mirror->tree.files) > 0 || mirror->cli->options->config.allows_empty)
-        return true;
+    if (has_enough_keys(mirror)) return true;
     strbuf_printf(out_error, PREFIX_EMPTY_FORMAT, mirror->dir.prefix);
     return false;
 }
@@ -243,6 +250,8 @@ static bool publish(struct mirror *mirror)
         report_line("%s/current is " MIRROR_GENERATION "%llu, with %zu file%s", dir->path,
                     dir->current, count, count == 1 ? "" : "s");
         mirror->reload = (struct schedule){.due_ms = 0}; /* A fix does not wait for the pause. */
+    } else if (is_ok && !mirror->follows) {
+        report_line("%s/current is up to date", dir->path);
     }
     return is_ok;
 }
@@ -376,12 +385,10 @@ int cli_mirror(struct cli *cli)
     if (!prefix_check(cli->args[0])) return TRILITH_USAGE;
     pipeline_prepare();
 
-    mode_t mode = cli->options->config.file_mode;
-    struct mirror mirror = {
-        .cli = cli,
-        .follows = cli->options->config.follows,
-        .dir = {.prefix = cli->args[0], .mode = mode != 0 ? mode : S_IRUSR | S_IWUSR},
-        .publish = {.due_ms = NEVER}};
+    struct mirror mirror = {.cli = cli,
+                            .follows = cli->options->config.follows,
+                            .dir = {.prefix = cli->args[0], .mode = cli->options->config.file_mode},
+                            .publish = {.due_ms = NEVER}};
     struct strbuf error = {.count = 0};
     int code = TRILITH_ERROR;
     if (mirror_dir_open(&mirror.dir, cli->args[1], &error) || print_error(&error))

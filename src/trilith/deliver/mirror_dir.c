@@ -178,6 +178,17 @@ bool mirror_dir_open(struct mirror_dir *dir, const char *path, struct strbuf *ou
     dir->current = read_number(dir, CURRENT);
     dir->reloaded = read_number(dir, RELOADED);
 
+    /* A run by hand must not lock out the service of a mirror that usually has --mode. */
+    bool is_shared = dir->current != 0 && (status.st_mode & (S_IRWXG | S_IRWXO)) != 0;
+    if (dir->mode == 0 && is_shared) {
+        strbuf_printf(out_error,
+                      "other users may read %s; give the same --mode as before, or --mode 600 to "
+                      "make it private",
+                      dir->path);
+        return false;
+    }
+    if (dir->mode == 0) dir->mode = S_IRUSR | S_IWUSR;
+
     /* A narrower mode thus also hides the previous generation. */
     mode_t mode = generation_folder_mode(dir->mode) | (status.st_mode & S_ISGID);
     if ((status.st_mode & ALLPERMS) == mode) return true;
@@ -255,7 +266,7 @@ bool mirror_dir_publish(struct mirror_dir *dir, const struct tree *tree, const c
         return false;
 
     dir->current = read_number(dir, CURRENT);
-    int old_fd = generation_open_folder(dir->fd, name_of(dir->current).text);
+    int old_fd = generation_open(dir->fd, name_of(dir->current).text);
     bool is_equal = old_fd >= 0 && generation_is_equal(old_fd, tree, dir->mode);
     bool is_ok = is_equal || add_generation(dir, old_fd, tree, out_error);
     if (old_fd >= 0) (void)close(old_fd);

@@ -27,7 +27,7 @@
 
 struct mirror_dir {
     const char *prefix;  /* borrowed; set by the caller */
-    mode_t mode;         /* the permissions of the files; set by the caller */
+    mode_t mode;         /* the permissions of the files; set by the caller, or 0 for private */
     char path[PATH_MAX]; /* absolute */
     int fd, lock_fd;
     unsigned long long current, reloaded; /* the numbers of generations, or 0 */

@@ -12,8 +12,10 @@ void tree_init(struct tree *out_tree, const char *prefix, size_t path_bytes_max)
                               .path_bytes_max = path_bytes_max,
                               .files = json_object(),
                               .folders = json_object(),
-                              .refused = json_object()};
-    TL_ASSERT(out_tree->files != NULL && out_tree->folders != NULL && out_tree->refused != NULL);
+                              .refused = json_object(),
+                              .permanent = json_object()};
+    TL_ASSERT(out_tree->files != NULL && out_tree->folders != NULL && out_tree->refused != NULL &&
+              out_tree->permanent != NULL);
 }
 
 void tree_deinit(struct tree *tree)
@@ -21,6 +23,7 @@ void tree_deinit(struct tree *tree)
     json_decref(TL_TAKE(&tree->files));
     json_decref(TL_TAKE(&tree->folders));
     json_decref(TL_TAKE(&tree->refused));
+    json_decref(TL_TAKE(&tree->permanent));
 }
 
 /* Sets an entry. Unlike cli_json_put(), it never omits the entry, and accepts any bytes. */
@@ -66,6 +69,12 @@ void tree_apply(struct tree *tree, const struct prefix_item *item)
         (void)json_object_del(table, (char *)name.data);
     } else {
         set_entry(table, (char *)name.data, obstacle == NULL ? item->value : bytes_of(obstacle));
+    }
+    if (item->is_deleted || item->is_expiring) {
+        (void)json_object_del(tree->permanent, (char *)name.data);
+    } else {
+        int rc = json_object_set_new_nocheck(tree->permanent, (char *)name.data, json_true());
+        TL_ASSERT(rc == 0);
     }
     strbuf_clear(&name);
 }

@@ -14,9 +14,10 @@
 struct tree {
     const char *prefix; /* borrowed */
     size_t path_bytes_max;
-    json_t *files;   /* the value for each path; the paths cannot leave their directory */
-    json_t *folders; /* the paths that tree_check() has found, each before its subfolders */
-    json_t *refused; /* the reason for each quoted key that is no valid path */
+    json_t *files;     /* the value for each path; the paths cannot leave their directory */
+    json_t *folders;   /* the paths that tree_check() has found, each before its subfolders */
+    json_t *refused;   /* the reason for each quoted key that is no valid path */
+    json_t *permanent; /* the paths whose keys are known not to expire */
 };
 
 void tree_init(struct tree *out_tree, const char *prefix, size_t path_bytes_max);

@@ -170,7 +170,12 @@ static int find_separator(struct bytes line, const char *path)
 
     size_t index = find_any(line, "=:,;");
     if (index == line.count) index = find_any(line, "\t");
-    return index < line.count ? line.data[index] : EOF;
+    if (index == line.count) return EOF;
+
+    /* Other files, such as those of nginx, have a colon within a word, or end a statement. */
+    bool ends_word = index + 1 == line.count || line.data[index + 1] == ' ';
+    if (line.data[index] == ':') return ends_word ? ':' : EOF;
+    return line.data[index] == ';' && ends_word ? EOF : line.data[index];
 }
 
 enum import_format import_format_detect(struct bytes head, const char *path,

@@ -14,6 +14,7 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <jansson.h>
 #include <stdarg.h>
 #include <string.h>
 
@@ -271,8 +272,10 @@ static enum import_step next_line(struct import_input *input, struct import_row 
         if (input->format == IMPORT_LINES) return IMPORT_STEP_END;
         return explain(IMPORT_STEP_FAILED, reason,
                        "the file ends after line %" PRIu64 " without a last line {\"keys\":N}, as "
-                       "an export does that is cut off; if it is complete, use --format lines",
-                       input->position);
+                       "an export does that is cut off; if it is complete, use --format lines%s",
+                       input->position,
+                       input->position == 1 ? ", or --format object if its members are the keys"
+                                            : "");
     }
 
     if (!input->is_free_form) {
@@ -546,6 +549,30 @@ static enum import_step next_of_document(struct import_input *input, struct impo
 
 /* ---- .env files ---- */
 
+/* Returns a table with the last line of each name. An error is reported when the rows are read. */
+static json_t *find_last_lines(struct bytes text)
+{
+    json_t *lines = json_object();
+    struct config_file env;
+    for (config_file_begin(&env, text, CONFIG_ENV); config_file_next(&env);) {
+        int rc = json_object_set_new(lines, (const char *)env.name.data, json_integer(env.line));
+        TL_ASSERT(rc == 0);
+    }
+    config_file_end(&env);
+    return lines;
+}
+
+/* Reads the next setting that no later line overrides. */
+static bool next_setting(struct import_input *input)
+{
+    struct config_file *env = &input->env;
+    while (config_file_next(env)) {
+        const json_t *last = json_object_get(input->last_lines, (const char *)env->name.data);
+        if (json_integer_value(last) == env->line) return true;
+    }
+    return false;
+}
+
 static enum import_step next_variable(struct import_input *input, struct import_row *out_row,
                                       char *reason)
 {
@@ -554,13 +581,14 @@ static enum import_step next_variable(struct import_input *input, struct import_
         input->is_begun = true;
         while (input->next != EOF && !input->is_too_long) keep(input, buffered(input).count);
         config_file_begin(env, strbuf_bytes(&input->item), CONFIG_ENV);
+        input->last_lines = find_last_lines(strbuf_bytes(&input->item));
     }
     if (input->is_too_long) {
         return explain(IMPORT_STEP_FAILED, reason, "an .env file has at most %u MiB",
                        IMPORT_ITEM_BYTES_MAX >> 20);
     }
 
-    if (!config_file_next(env)) {
+    if (!next_setting(input)) {
         if (env->error.count == 0) return IMPORT_STEP_END;
         return explain(IMPORT_STEP_FAILED, reason, "line %u: %s", env->line,
                        (const char *)env->error.data);
@@ -602,6 +630,7 @@ void import_input_deinit(struct import_input *input)
     strbuf_clear(&input->name);
     strbuf_clear(&input->scope);
     config_file_end(&input->env);
+    json_decref(input->last_lines);
 }
 
 static bool has_lines(const struct import_input *input)

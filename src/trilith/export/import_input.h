@@ -55,6 +55,7 @@ struct import_input {
     struct strbuf name;     /* the name of the current member of an object of keys */
     struct strbuf scope;    /* the partition and namespace of Consul's first entry */
     struct config_file env; /* reads `item` */
+    struct json_t *last_lines; /* owned; the last line of each name in `env` */
 };
 
 enum import_step {

@@ -66,8 +66,9 @@ static bool visit_item(struct reader *reader, const json_t *json)
             .value = bytes_make(value.data, value.count),
             .content_type = json_string_value(json_object_get(json, "content_type")),
             .revision = cli_json_number(json, "revision"),
-            .is_expiring =
-                json_object_get(json, "ttl") != NULL || json_object_get(json, "lease") != NULL,
+            .is_expiring = json_object_get(json, "op") != NULL ||
+                           json_object_get(json, "ttl") != NULL ||
+                           json_object_get(json, "lease") != NULL,
             .is_deleted = is_deleted};
         is_ok = reader->visit(reader->context, &item);
     }

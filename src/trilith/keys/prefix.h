@@ -13,7 +13,8 @@
 #include "trilith/base/strbuf.h"
 
 #define PREFIX_MARKER ".trilith-sync" /* the last part of a marker's key */
-#define PREFIX_EMPTY_FORMAT "%s has no keys; check the prefix, or pass --allow-empty"
+#define PREFIX_EMPTY_FORMAT \
+    "%s has no keys, or only keys that expire; check the prefix, or pass --allow-empty"
 
 /* A key of a prefix. Its bytes are borrowed until the visitor returns. */
 struct prefix_item {
@@ -21,7 +22,7 @@ struct prefix_item {
     struct bytes value;
     const char *content_type; /* NULL if the value has none */
     uint64_t revision;
-    bool is_expiring; /* true if the key has a TTL or a lease */
+    bool is_expiring; /* true if the key has a TTL or a lease, which an event cannot rule out */
     bool is_deleted;  /* true for the event of a deletion */
 };
 

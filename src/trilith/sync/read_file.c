@@ -73,7 +73,11 @@ static bool rows_read(struct rows *rows)
         if (!is_added) return false;
     }
 
-    if (step == IMPORT_STEP_FAILED) return report_error("%s: %s", rows->name, reason);
+    if (step == IMPORT_STEP_FAILED) {
+        (void)report_error("%s: %s", rows->name, reason);
+        return rows->input.format == IMPORT_UNKNOWN &&
+               report_error("to store files as they are, name their directory");
+    }
     if (step == IMPORT_STEP_REFUSED) {
         return report_error("%s: %s %" PRIu64 ": %s", rows->name, import_input_unit(&rows->input),
                             rows->input.position, reason);

@@ -228,6 +228,8 @@ static int step_send(struct step *step)
         step->writer->plan->cli->client, (const char *)json.data, json.count, NULL, &response);
     if (status != TRILITH_OK && status != TRILITH_CONDITION_FAILED)
         (void)cli_report(&response, status, report_verb());
+    if (strcmp(response.code, "forbidden") == 0)
+        (void)report_error("the token must be allowed to write %s", step->writer->plan->prefix);
     if (response.http_status == HTTP_TOO_LARGE) step_explain_size(step, response.code);
 
     trilith_response_clear(&response);

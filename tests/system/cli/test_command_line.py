@@ -29,7 +29,7 @@ def options_of(text):
 
 def test_help_lists_the_verbs_and_their_own_options():
     short, text = offline("--help"), offline("help", "all")
-    assert short == offline("help") and len(short.splitlines()) <= 60
+    assert short == offline("help") and len(short.splitlines()) <= 67
     assert text.index("  get KEY ") < text.index("  version ") < text.index("--endpoints"), text
     assert "--ttl" not in options_of(text) and "--ttl" in offline("--usage")
     for verb in set(re.findall(r"^  ([a-z]+)", text, re.MULTILINE)):
@@ -117,7 +117,7 @@ def test_help_of_the_server_begins_with_examples_and_essential_options(tmp_path)
         ("trilith lease keep-alive 1", "lease keep"),
         ("trilithd --name a --initial-cluster=a=http://a:2380", "--view"),
         ("trilith put n -25", "put -- KEY"),
-        ("trilith lease list", "lease show"),
+        ("trilith exec env/ printenv", "-- before the command"),
         ("trilith txn -i", "JSON"),
         ("trilith restore f --data-dir d", "new cluster"),
         ("trilith incr --by -1", None),

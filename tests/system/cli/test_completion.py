@@ -17,7 +17,7 @@ SUGGESTIONS = {
     "trilith ev": "events",
     "trilith secret ": "wait",
     "trilith hi": "history",
-    "trilith versions ": "keep list changes revert purge",
+    "trilith versions ": "keep list changes revert rollback purge",
     "trilith im": "import",
     "trilith export ": "",
     "trilith -o json ge": "get",
@@ -48,6 +48,7 @@ SUGGESTIONS = {
     "trilith backup --et": "--etcd",
     "trilith archive ": "run follow list changes record forget",
     "trilith export --format ": "json etcd",
+    "trilith sync --format e": "export env etcd",
     "trilith recover --with": "--without-data",
     "trilith backup --allow-m": "--allow-missing",
     "trilith watch --pre": "--prefix --previous",
@@ -90,6 +91,11 @@ COMMANDS = [
     "versions changes p",
     "versions revert k",
     "versions purge k",
+    "versions rollback p/",
+    "sync d p/",
+    "mirror p/ d",
+    "exec p/",
+    "du",
     "import f",
     "log show",
     "log verify",
@@ -134,6 +140,7 @@ COMMANDS = [
     "lease renew 1",
     "lease keep 1",
     "lease show 1",
+    "lease list",
     "lease revoke 1",
     "lock k",
 ]
@@ -188,7 +195,7 @@ def options():
         for name, has_value in re.findall(r"(--[a-z0-9-]+)(=?)", usage)
         if name not in COMMON_OPTIONS
     }
-    assert len(found) == 86
+    assert len(found) == 91
     return found
 
 

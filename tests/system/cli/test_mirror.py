@@ -148,9 +148,24 @@ def test_files_are_private_unless_the_mode_says_otherwise(site):
     assert [mode_of(path) for path in paths] == [0o2750, 0o2750, 0o2750, 0o640]
     assert mode_of(site.dir / "gen-1/a/b") == 0o600
 
-    site.once()
+    assert "give the same --mode" in site.once(code=1)
+    assert [mode_of(path) for path in paths] == [0o2750, 0o2750, 0o2750, 0o640]
+    site.once("--mode", "600")
     assert [mode_of(path) for path in paths] == [0o2700, 0o2700, 0o2700, 0o600]
     assert "octal" in offline("mirror", "cfg/", site.dir, "--mode", "rw", code=2)
+
+
+def test_a_new_group_applies_to_unchanged_files(site):
+    groups = {1} if os.geteuid() == 0 else set(os.getgroups()) - {os.getegid()}
+    if not groups:
+        pytest.skip("the user has only one group")
+    site.commit({"a": "1"})
+    site.once("--mode", "640")
+    assert "up to date" in site.run("--mode", "640").stdout
+    os.chown(site.dir, -1, min(groups))
+    site.dir.chmod(0o2750)
+    site.once("--mode", "640")
+    assert (site.dir / "current/a").stat().st_gid == min(groups)
 
 
 def test_the_next_generation_undoes_local_edits(site):
@@ -222,6 +237,20 @@ def test_the_files_stay_if_the_prefix_is_empty_unless_that_is_allowed(site):
     assert site.files() == {"a": "1"}
     site.once("--allow-empty")
     assert site.files() == {}
+
+
+def test_a_lock_does_not_hide_that_the_prefix_is_empty(site):
+    site.commit({"a": "1"})
+    with site.follow() as mirror:
+        mirror.wait_files({"a": "1"})
+        assert (
+            site.cluster.nodes[0].request("PUT", f"/v1/kv/{site.prefix}lock?ttl=600", "me").status
+            == 201
+        )
+        mirror.wait_files({"a": "1", "lock": "me"})
+        site.commit({"a": None})
+        mirror.wait_logged("only keys that expire")
+    assert site.files() == {"a": "1", "lock": "me"}
 
 
 def test_the_files_stay_if_another_cluster_responds_until_it_is_accepted(site, sharded_cluster):

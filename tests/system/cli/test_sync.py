@@ -96,6 +96,15 @@ def test_diff_shows_the_changed_lines_as_plain_text(keys, tmp_path):
     ]
 
 
+def test_diff_omits_the_equal_lines_between_changes(keys, tmp_path):
+    keys.put("a", "old\n}\nsecret\n}\nlast\n")
+    files = {"a": "new\n}\nblock\n}\nsecret\n}\n"}
+    output = keys.sync(4, "", write_tree(tmp_path, files), "--dry-run", "--diff")
+    assert [line.strip() for line in output.splitlines()[1:-1]] == [
+        *("-old", "+new", "@ line 3", "+block", "+}", "@ line 5", "-last")
+    ]
+
+
 def test_terminal_is_asked(keys, tmp_path):
     words = ("-e", keys.node.address, "sync", str(write_tree(tmp_path, {"a": "1"})), keys.text)
     for reply, code, output in (("n", 1, "table"), ("", 1, "json"), ("y", 0, "table")):

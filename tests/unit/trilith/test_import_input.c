@@ -184,6 +184,7 @@ Test(import_input, an_env_file_is_read)
 {
     expect("A=1 # note\nB = \"x\\ny \n#z\"\nexport c.d='$e\\'\nF=\nG=#fff\n",
            "A=1 B=x\ny \n#z c.d=$e\\ F= G=#fff end", NULL);
+    expect("A=1\nB=2\nA=3\n", "B=2 A=3 end", NULL);
     expect("A=1\n\nB=${A}\n", "A=1 failed", "line 3: B: $ is not expanded");
     expect("A=\"`id`\"\n", "failed", "` is not expanded");
     expect("A=\"C:\\temp\"\n", "failed", "single quotes");
@@ -199,6 +200,8 @@ Test(import_input, other_formats_are_refused_by_name)
     expect("# note\na: b=c\n", "failed", "YAML is not read");
     expect("---\n", "failed", "YAML is not read");
     expect("key;value\n", "failed", "CSV is not read");
+    expect("worker_processes 2;\n", "failed", "the format is unknown");
+    expect("listen 127.0.0.1:80;\n", "failed", "the format is unknown");
     expect("\xff\xfe{", "failed", "UTF-16");
     expect(" \n", "failed", "it is empty");
     path = "table.CSV";
