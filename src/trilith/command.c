@@ -378,6 +378,7 @@ static void set_common_option(struct cli_command *command, int key, const struct
     static const char *const formats[] = {
         [CLI_FORMAT_TABLE] = "table", [CLI_FORMAT_JSON] = "json", [CLI_FORMAT_RAW] = "raw"};
     struct cli *cli = command->cli;
+    TL_ASSERT(value->text != NULL || key == OPTION_ALLOW_PLAIN_TOKEN);
     switch (key) {
     case OPTION_ENDPOINTS:
         cli->endpoints = value->text;
