@@ -84,3 +84,10 @@ const char *utf8_begin_file(struct bytes *text)
     if (at[0] == 0 && at[1] != 0 && at[2] == 0 && at[3] != 0) return WIDE("UTF-16BE");
     return NULL;
 }
+
+void utf8_replace_lone_returns(char *text, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        if (text[i] == '\r' && (i + 1 == count || text[i + 1] != '\n')) text[i] = '\n';
+    }
+}

@@ -168,8 +168,9 @@ static bool read_regular(int fd, char *text, size_t bytes_max, size_t *out_bytes
     return refuse(out_message, "the file is larger than %zu bytes", bytes_max);
 }
 
-/* Removes a byte-order mark from the text, and refuses other encodings. */
-static bool remove_mark(char *text, size_t *bytes, char out_message[SECRET_MESSAGE_BYTES])
+/* Removes a byte-order mark, gives the text line ends that OpenSSL knows, and refuses other
+ * encodings. */
+static bool normalize(char *text, size_t *bytes, char out_message[SECRET_MESSAGE_BYTES])
 {
     struct bytes rest = bytes_make(text, *bytes);
     const char *error = utf8_begin_file(&rest);
@@ -177,6 +178,7 @@ static bool remove_mark(char *text, size_t *bytes, char out_message[SECRET_MESSA
     memmove(text, rest.data, rest.count);
     OPENSSL_cleanse(text + rest.count, *bytes - rest.count);
     *bytes = rest.count;
+    utf8_replace_lone_returns(text, rest.count);
     return true;
 }
 
@@ -192,7 +194,7 @@ char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes, mo
         text != NULL && read_regular(fd, text, bytes_max, out_bytes, out_mode, out_message);
     if (fd >= 0) (void)close(fd); /* opened for reading: no write can be lost */
 
-    if (is_read && remove_mark(text, out_bytes, out_message)) {
+    if (is_read && normalize(text, out_bytes, out_message)) {
         text[*out_bytes] = '\0';
         return text;
     }

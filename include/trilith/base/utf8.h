@@ -31,5 +31,7 @@ void utf8_mask_unprintable(char *text);
  * sentence with a converting command if the first four bytes show that the file is UTF-16 or
  * UTF-32. */
 const char *utf8_begin_file(struct bytes *text);
+/* Replaces each CR that is not followed by LF with LF, for readers that know only LF and CRLF. */
+void utf8_replace_lone_returns(char *text, size_t count);
 
 #endif

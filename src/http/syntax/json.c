@@ -246,6 +246,8 @@ const char *json_explain_byte(int byte)
     case '/':
     case '#':
         return ": JSON has no comments";
+    case '`':
+        return ": remove the backquotes of Markdown";
     case '\'':
         return ": strings need double quotes";
     case '\\':

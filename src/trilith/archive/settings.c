@@ -276,6 +276,7 @@ static bool read_keys(struct settings *settings, bool is_signing)
     if (value_of(name)[0] == '\0' || (is_signing && settings->ends_signatures)) return true;
     struct strbuf content = {.count = 0};
     bool is_read = watch_file(settings, value_of(name), &content);
+    utf8_replace_lone_returns((char *)content.data, content.count);
     struct bytes text = strbuf_bytes(&content);
     const char *error = utf8_begin_file(&text);
     FILE *in = is_read ? fmemopen((void *)text.data, text.count, "rb") : NULL;

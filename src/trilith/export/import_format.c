@@ -181,11 +181,12 @@ static int find_separator(struct bytes line, const char *path)
 enum import_format import_format_detect(struct bytes head, const char *path,
                                         char out_reason[IMPORT_REASON_BYTES])
 {
-    /* JSON after a comment is detected too, so that its reader reports the comment. */
+    /* JSON after a comment or a Markdown fence is detected too, so that its reader reports that. */
     struct bytes text = skip_comments(head);
     if (bytes_have_prefix(text, bytes_of("{"))) return detect_object(text);
     if (bytes_have_prefix(text, bytes_of("["))) return IMPORT_ARRAY;
-    if (bytes_have_prefix(text, bytes_of("//")) || bytes_have_prefix(text, bytes_of("/*")))
+    if (bytes_have_prefix(text, bytes_of("//")) || bytes_have_prefix(text, bytes_of("/*")) ||
+        bytes_have_prefix(text, bytes_of("```")))
         return IMPORT_OBJECT;
 
     struct bytes line = bytes_make(text.data, find_any(text, "\r\n"));

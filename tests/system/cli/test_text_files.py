@@ -174,8 +174,9 @@ def test_secrets_tokens_and_certificates_are_read(new_cluster, tmp_path):
         words += [f"{name}={value}" for name, value in given.items()]
 
         path.touch(0o600)
-        path.write_bytes(("\n" + text + "\n").replace("\n", "\r\n").encode("utf-8-sig"))
-        subprocess.run(words, check=True, timeout=120)
+        for line_end in "\r\n", "\r":
+            path.write_bytes(("\n" + text + "\n").replace("\n", line_end).encode("utf-8-sig"))
+            subprocess.run(words, check=True, timeout=120)
         path.write_text(text, "utf-16")
         done = subprocess.run(words, capture_output=True, check=False, timeout=120)
         assert done.returncode != 0 and b"iconv -f UTF-16" in done.stderr, done

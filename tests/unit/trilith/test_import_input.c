@@ -170,6 +170,7 @@ Test(import_input, an_error_in_json_has_its_position)
     expect("{\n a: 1}", "failed", "line 2, column 2: expected a name in double quotes");
     expect("{\"a\":1\n \"b\":2}", "a=1 failed", "line 2, column 2: expected a comma");
     expect("// note\n{}", "failed", "line 1, column 1: JSON has no comments");
+    expect("```json\n{}\n```\n", "failed", "line 1, column 1: remove the backquotes");
     expect("{\"key\":\"a\",\"value\":1}\n\n {'key'", "a=1 failed", "line 3, column 3: strings");
     expect("{\"a\":\"\xe9\"}", "failed", "not UTF-8 at line 1, column 7");
     expect("{\"a\":\"\\ud800\"}", "failed", "half of a surrogate pair");
