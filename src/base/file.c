@@ -33,9 +33,16 @@ int file_write(int fd, struct bytes bytes)
     return 0;
 }
 
+int file_write_small(int fd, struct bytes bytes)
+{
+    ssize_t count = bytes.count > 0 ? pwrite(fd, bytes.data, bytes.count, 0) : 0;
+    if (count < 0) return errno;
+    return (size_t)count == bytes.count ? 0 : ENOSPC;
+}
+
 int file_write_and_close(int fd, struct bytes bytes)
 {
-    int error = file_write(fd, bytes);
+    int error = file_write_small(fd, bytes);
     if (error == 0 && fsync(fd) != 0) error = errno;
     if (close(fd) != 0 && error == 0) error = errno;
     return error;

@@ -396,8 +396,7 @@ static enum tl_err lock(struct data_dir *dir, struct tl_fault *fault)
 
     char pid[16];
     int count = snprintf(pid, sizeof pid, "%ld\n", (long)getpid());
-    error =
-        ftruncate(fd, 0) == 0 ? lmdb_env_write_at(fd, bytes_make(pid, (size_t)count), 0) : errno;
+    error = ftruncate(fd, 0) == 0 ? file_write_small(fd, bytes_make(pid, (size_t)count)) : errno;
     return error == 0 ? TL_OK : fail(path, "writing the process id", error, fault);
 }
 

@@ -20,7 +20,9 @@ bool file_read_text(const char *path, char *out_text, size_t text_bytes);
 
 /* Writes all bytes, also after a short write. */
 int file_write(int fd, struct bytes bytes);
-/* Writes all bytes, and flushes the file. Closes the descriptor in any case. */
+/* Writes a few bytes at the start of a file. A short write means a full file system. */
+int file_write_small(int fd, struct bytes bytes);
+/* Writes like file_write_small(), and flushes the file. Closes the descriptor in any case. */
 int file_write_and_close(int fd, struct bytes bytes);
 
 #endif
