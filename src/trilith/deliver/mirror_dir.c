@@ -114,7 +114,7 @@ static bool open_directory(struct mirror_dir *dir, const char *path, struct stat
 }
 
 /* Returns whether a mirror may have created an entry. Before the prefix is recorded, even a name
- * such as `current` belongs to somebody else. */
+ * such as `current` is a foreign file. */
 static bool is_own_entry(const struct mirror_dir *dir, const char *name, bool is_claimed)
 {
     static const char *const names[] = {".", "..",           LOCK,     NEW,
