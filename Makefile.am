@@ -114,10 +114,10 @@ lint:
 	@status=0; for test in $(lint_tests); do \
 	    srcdir='$(srcdir)' builddir=. $(srcdir)/$$test || test $$? -eq 77 || status=1; done; exit $$status
 analyze: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
-	@srcdir='$(srcdir)' $(srcdir)/tests/lint/analyze.sh -std=c11 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
+	@srcdir='$(srcdir)' $(srcdir)/tests/lint/analyze.sh -std=c23 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
 	    $(libstore_a_CPPFLAGS) $(libtrilith_a_CPPFLAGS) $(trilith_CPPFLAGS) $(CPPFLAGS)
 clang-tidy: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
-	@$(srcdir)/tests/lint/new_code.py clang-tidy -std=c11 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
+	@$(srcdir)/tests/lint/new_code.py clang-tidy -std=c23 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
 	    $(libstore_a_CPPFLAGS) $(libtrilith_a_CPPFLAGS) $(trilith_CPPFLAGS) $(tests_unit_test_client_CPPFLAGS) \
 	    -I$(top_srcdir)/tests/lib -I$(top_srcdir)/src/trilith -I$(top_srcdir)/src/trilithd $(CPPFLAGS)
 coverage:

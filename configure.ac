@@ -84,11 +84,23 @@ AC_ARG_ENABLE([verify], [AS_HELP_STRING([--enable-verify], [compile the slow inv
 AC_ARG_ENABLE([sanitize],
     [AS_HELP_STRING([--enable-sanitize=LIST], [-fsanitize=LIST, e.g. address,undefined])])
 
+dnl The code is C23. Debian 12's compilers, which build the package, the image and the static archive,
+dnl know that standard only by its provisional name.
+AC_MSG_CHECKING([for the option that selects C23])
+saved_CFLAGS=$CFLAGS
+for C_STANDARD in -std=c23 -std=c2x none; do
+    AS_IF([test $C_STANDARD = none], [AC_MSG_ERROR([$CC does not support C23; use GCC 16])])
+    CFLAGS="$saved_CFLAGS $C_STANDARD"
+    AC_COMPILE_IFELSE([AC_LANG_PROGRAM([], [[_Static_assert(1'000 == 1000);]])], [break])
+done
+CFLAGS=$saved_CFLAGS
+AC_MSG_RESULT([$C_STANDARD])
+
 dnl Warnings are a property of the code, not of one developer's shell. -Werror is for CI:
 dnl   make CFLAGS="-g -O2 -Werror"
 dnl A function without a prototype is an error everywhere: that is how a call into a higher layer, or
 dnl a higher room of src/node, shows.
-TL_CFLAGS="-std=c11 -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes \
+TL_CFLAGS="$C_STANDARD -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes \
 -Wmissing-prototypes -Werror=implicit-function-declaration -Wvla -Wimplicit-fallthrough \
 -fno-common -pthread -fstack-protector-strong"
 LDFLAGS="$LDFLAGS -Wl,-z,relro,-z,now"
