@@ -70,9 +70,10 @@ def describe_tools():
         for flag in variables[name].split()
         if not flag.startswith(("-g", "-W"))
     )
+    compiler = shlex.split(variables["CC"])
     return [
         platform.machine() + " with AVX2" * has_avx2,
-        " ".join([output(*shlex.split(variables["CC"]), "--version").splitlines()[0], *flags]),
+        " ".join([*compiler, output(*compiler, "-dumpfullversion", "-dumpversion"), *flags]),
         *(
             f"{name} {output('dpkg-query', '-W', '-f', '${source:Upstream-Version}', name)}"
             for name in PACKAGES
