@@ -23,7 +23,10 @@ jobs:
         - /usr/bin/docker:/usr/bin/docker:ro
         - /usr/libexec/docker:/usr/libexec/docker:ro
     steps:
-      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git npm
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git libatomic1
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - uses: actions/checkout@v5
         with:
           ref: ${{ github.ref }} # Without this, the tag would lose its message.
@@ -113,7 +116,7 @@ jobs:
           name: files
       - uses: actions/setup-node@v6
         with:
-          node-version: 24 # Trusted publishing needs npm 11.5.1 or later.
+          node-version: 26
           package-manager-cache: false
       # npm attests where the package was built, and refuses a package that does not name that repository.
       - name: Run npm publish

@@ -23,11 +23,11 @@ LIST = "tests/lint/older_files.txt"
 FOLDERS = "bench clients deploy docker docs examples include scripts src tests".split()
 GENERATED = re.compile(r"/(node_modules|dist|build)/|\.pb-c\.[ch]$")
 NPM_PACKAGES = (
-    "eslint@9.39.1",
-    "@eslint/js@9.39.1",
-    "globals@16.5.0",
-    "typescript@5.9.3",
-    "typescript-eslint@8.48.0",
+    "eslint@10.17.0",
+    "@eslint/js@10.0.1",
+    "globals@17.16.0",
+    "typescript@6.0.3",  # typescript-eslint does not work with TypeScript 7.
+    "typescript-eslint@8.80.0",
 )
 SKIPPED = 77
 

@@ -92,15 +92,13 @@ export function parseEtag(etag = ""): bigint {
 }
 
 // ---- JSON ----
-// Node 20 can neither parse nor write 64-bit numbers exactly, so they pass through JSON as strings. The patterns that
-// add and remove the quotes cannot match within a string, where every quote follows a backslash.
 
+/**
+ * Parses 64-bit numbers as strings. A reviver could do that too, but takes four times as long. The pattern cannot match
+ * within a string, where every quote follows a backslash.
+ */
 export function parseJson<T>(text: Buffer | string): T {
   return JSON.parse(text.toString().replace(/("(?:revision|first_revision|version|value)": *)(-?\d+)/g, '$1"$2"'));
-}
-
-function formatJson(document: object): Buffer {
-  return Buffer.from(JSON.stringify(document).replace(/("(?:revision|version|by)":)"(-?\d+)"/g, "$1$2"));
 }
 
 function encodeBytes(name: string, marker: string, bytes: Buffer): object {
@@ -120,18 +118,18 @@ function encodeElement(element: object): object {
     if (name === "lease") return { lease: leaseId(value) };
     if (name === "keepExpiry") return value === false ? {} : { keep_expiry: value };
     if (name === "contentType") return { content_type: value };
-    return { [name]: ["revision", "version", "by"].includes(name) ? String(toInteger(value)) : value };
+    return { [name]: ["revision", "version", "by"].includes(name) ? JSON.rawJSON(String(toInteger(value))) : value };
   });
   return Object.assign({}, ...members);
 }
 
 export function encodeTxn(txn: Txn): Buffer {
   checkOptions(txn, ["if", "then", "else"]);
-  return formatJson({
+  return Buffer.from(JSON.stringify({
     if: txn.if?.map(encodeElement),
     then: txn.then?.map(encodeElement),
     else: txn.else?.map(encodeElement),
-  });
+  }));
 }
 
 export interface JsonItem {

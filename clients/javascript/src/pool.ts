@@ -68,6 +68,8 @@ interface Connection {
   socket: net.Socket;
   secureContext?: tls.SecureContext;
   http: Client;
+  /** When the last response ended. */
+  idleSince: number;
 }
 
 /** Checks the host's name like the other clients. Node's own check also accepts a wildcard for a part of a label. */
@@ -182,12 +184,14 @@ export class Pool {
   #release(connection: Connection, response: Response): void {
     if (/close/i.test(response.header("connection") ?? "")) connection.socket.destroy();
     else if (connection.socket.destroyed) this.shared.onLoss();
-    else this.#idle.push(connection);
+    else this.#idle.push({ ...connection, idleSince: performance.now() });
   }
 
   #takeIdle(): Connection | undefined {
     for (let connection; (connection = this.#idle.pop()); connection.socket.destroy()) {
-      if (connection.socket.destroyed) this.shared.onLoss();
+      // After a blocked event loop, undici would close an expired connection only when it gets the request.
+      const hasExpired = performance.now() - connection.idleSince >= IDLE_MS_MAX;
+      if (connection.socket.destroyed || hasExpired) this.shared.onLoss();
       else if (connection.secureContext === this.shared.credentials.secureContext) return connection;
     }
     return undefined;
@@ -224,7 +228,7 @@ export class Pool {
       headersTimeout: 0,
       bodyTimeout: 0,
     });
-    return { socket, secureContext, http };
+    return { socket, secureContext, http, idleSince: 0 };
   }
 
   async #exchange({ http, socket }: Connection, request: Request, onProgress = () => {}): Promise<Response> {

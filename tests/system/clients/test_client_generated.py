@@ -32,7 +32,7 @@ def test_generated_client_stores_binary_data(new_cluster, tmp_path):
     def run(*words, **options):
         return subprocess.run(["node", *words], cwd=tmp_path, check=True, timeout=300, **options)
 
-    modules = npm.install("@hey-api/openapi-ts@0.87.5", "typescript@5.9.3", "@types/node@20.19.43")
+    modules = npm.install("@hey-api/openapi-ts@0.99.0", "typescript@6.0.3", "@types/node@26.6.13")
     description = f"{ROOT}/docs/api_description.yml"
     run(modules / ".bin/openapi-ts", "--silent", "-i", description, "-o", "generated")
 

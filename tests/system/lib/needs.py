@@ -16,7 +16,7 @@ from lib.old_version import REVISION, has_history
 
 MEMORY_DIRECTORY = "/dev/shm"
 BLKIO = "/sys/fs/cgroup/blkio"  # the I/O controller of cgroups in version 1
-NODE_VERSION_MIN = (20, 19)
+NODE_VERSION_MIN = (26, 0)
 NAMESPACES = ("unshare", "--mount", "--net", "--propagation", "private")
 USER_NAMESPACE = ("--user", "--map-root-user")
 
