@@ -13,6 +13,11 @@ static struct bytes hashed_part(struct bytes key)
                                                : bytes_make(rest.data, (size_t)(close - rest.data));
 }
 
+bool key_has_tag(struct bytes key)
+{
+    return hashed_part(key).count < key.count;
+}
+
 raft_group tablet_of_key(struct bytes key)
 {
     uint64_t hash = hash_checksum(hashed_part(key));

@@ -17,5 +17,7 @@
 /* Returns the tablet of the key. Keys with the same tag are in one tablet: the tag is the text
  * between the first '{' and the next '}', if it is not empty. */
 raft_group tablet_of_key(struct bytes key);
+/* Returns whether a key has a tag. If a prefix has one, all its keys are in one tablet. */
+bool key_has_tag(struct bytes key);
 
 #endif

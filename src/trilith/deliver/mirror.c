@@ -126,7 +126,7 @@ static bool on_line(void *context, const struct trilith_watch_line *line)
 
     /* One read skips a whole backlog. A command for each commit might never catch up. */
     bool is_backlog = clock_monotonic_ms() - mirror->watched_ms < BACKLOG_MS;
-    bool spans_tablets = strchr(line->position, '.') != NULL && !prefix_has_tag(prefix);
+    bool spans_tablets = strchr(line->position, '.') != NULL && !key_has_tag(bytes_of(prefix));
     if (!is_valid || is_backlog || spans_tablets || !has_enough_keys(mirror)) {
         mirror->read.due_ms = 0;
         mirror->publish.due_ms = NEVER;
@@ -185,7 +185,7 @@ static enum trilith_status read_tree(struct mirror *mirror, struct trilith_respo
 {
     /* The read of one tablet yields no position for a watch, so a watch provides the position. */
     const char *prefix = mirror->dir.prefix;
-    const char *at = mirror->follows && prefix_has_tag(prefix) ? mirror->position : NULL;
+    const char *at = mirror->follows && key_has_tag(bytes_of(prefix)) ? mirror->position : NULL;
     enum trilith_status status = at != NULL ? watch(mirror, NULL, out_response) : TRILITH_OK;
     if (status != TRILITH_OK) return status;
 
@@ -342,7 +342,7 @@ static int run_tasks(struct mirror *mirror)
 static const char *find_nearest_endpoint(const struct cli *cli, const char *prefix)
 {
     static struct leaders leaders;
-    if (!prefix_has_tag(prefix) || !leaders_read(cli->endpoints, cli->credentials, &leaders))
+    if (!key_has_tag(bytes_of(prefix)) || !leaders_read(cli->endpoints, cli->credentials, &leaders))
         return cli->endpoints;
 
     const struct bytes leader = bytes_of(leaders.addresses[tablet_of_key(bytes_of(prefix)) - 1]);

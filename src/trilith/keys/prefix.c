@@ -36,12 +36,6 @@ bool prefix_is_marker(struct bytes name)
     return bytes_equal(name, bytes_of(PREFIX_MARKER));
 }
 
-bool prefix_has_tag(const char *prefix)
-{
-    const char *open = strchr(prefix, '{');
-    return open != NULL && open[1] != '}' && strchr(open, '}') != NULL;
-}
-
 void prefix_quote_key(const char *prefix, struct bytes name, struct strbuf *out)
 {
     struct strbuf key = {.count = 0};
@@ -118,7 +112,7 @@ enum trilith_status prefix_try_read(const struct cli *cli, const char *prefix, c
 
     /* A scan of one tablet needs no checkpoint, which would hold up the writes of all tablets. A
      * cluster without shards refuses the first page, unless the tablet is its only group. */
-    if (prefix_has_tag(prefix)) scan.options.group = tablet_of_key(reader.prefix);
+    if (key_has_tag(reader.prefix)) scan.options.group = tablet_of_key(reader.prefix);
     enum trilith_status status = pages_try_visit(cli, &scan, out_response);
     if (strcmp(out_response->code, "no_group") == 0 && !reader.has_begun) {
         trilith_response_clear(out_response);

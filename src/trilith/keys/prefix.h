@@ -36,9 +36,6 @@ bool prefix_check(const char *prefix);
 /* Returns whether a name is that of the prefix's marker, or of the marker of a longer prefix. */
 bool prefix_is_marker(struct bytes name);
 
-/* Returns whether the prefix contains a whole {tag}, so that all its keys are in one tablet. */
-bool prefix_has_tag(const char *prefix);
-
 /* Appends a key to a message, in quotes and with escapes for its control characters. */
 void prefix_quote_key(const char *prefix, struct bytes name, struct strbuf *out);
 
