@@ -30,7 +30,7 @@ OPTIONS = (
 ENTER, HOME = "\ue007", "\ue011"  # WebDriver's codes for the Enter and Home keys
 DESKTOP, PHONE = (1200, 900), (375, 740)
 AXE_VERSION = "4.14.2"
-AXE_SHA256 = "0f2b4d7dcdf7d1219df8d1959ad68e565f51d14c3f0d88bb71cd59abeb956292"
+AXE_SHA256 = "e371a5d1ea99627ab4c1a55c4bcea983e309887f5e86d91472c28a56c84f4d5c"
 
 
 def fetch_axe():
