@@ -355,10 +355,12 @@ RELEASE = [
         from_conda("actionlint", "actionlint", "actionlint") + "build/actionlint/bin/actionlint",
         QUARTER,
     ),
-    # All unit tests are built, but only the tests that read files of the archive run.
+    # All unit tests are built, but only the tests that read files of the archive run. The
+    # archive has no history from which to build the previous version.
     Step(
         "distcheck",
         "SYSTEM_TESTS='completion manual one_key_space stored_formats' "
+        "PYTEST_ADDOPTS='-k \"not skipped_the_last_mark\"' "
         "make -s -j$(nproc) -C build distcheck CFLAGS='-O0 -Werror' "
         "AM_MAKEFLAGS='TESTS=\"$(lint_tests) tests/unit/test_raft tests/system/first_tier.sh\"'",
         HALF,

@@ -23,6 +23,8 @@ def run(*command, **more):
 
 def has_history():
     """Returns whether the sources are a Git checkout that has the previous version."""
+    if not os.path.exists(os.path.join(cluster.ROOT, ".git")):
+        return False  # Git would otherwise find a checkout around an unpacked archive.
     git = ["git", "-c", f"safe.directory={cluster.ROOT}", "-C", cluster.ROOT]
     command = [*git, "cat-file", "-e", f"{REVISION}^{{commit}}"]
     return bool(shutil.which("git")) and not subprocess.call(command, stderr=subprocess.DEVNULL)
