@@ -1,5 +1,5 @@
 /* flusher.c - the worker thread that writes frozen (immutable) memtables to the Raft groups' LMDB
- * tables, in place or by a rebuild. It accesses no other state of the node.
+ * tables. It accesses no other state of the node.
  */
 
 #include "net_internal.h"
@@ -19,15 +19,11 @@ void warn_of_foreign_reader(uint32_t pid, const char *dir)
 void flusher_execute(struct worker *worker, struct job_list *jobs)
 {
     for (struct job *job; (job = job_list_pop(jobs)) != NULL;) {
-        if (job->kind == JOB_SNAPSHOT) {
-            job->err = node_snapshot_job_run(job->snapshot, &job->fault);
-        } else {
-            TL_ASSERT(job->kind == JOB_FLUSH);
-            job->err = table_flush(job->flush->table, job->flush->memtable, &job->fault);
-            if (job->err == TL_OK) table_free_buffers(job->flush->table, job->flush->is_busy);
-            warn_of_foreign_reader(table_report_foreign_reader(job->flush->table),
-                                   table_dir(job->flush->table));
-        }
+        TL_ASSERT(job->kind == JOB_FLUSH);
+        struct node_flush_job *flush = job->flush;
+        job->err = table_sweep(flush->table, flush->memtable, &flush->sweep, &job->fault);
+        if (job->err == TL_OK) table_free_buffers(flush->table, flush->is_busy);
+        warn_of_foreign_reader(table_report_foreign_reader(flush->table), table_dir(flush->table));
         completions_post_one(worker->completions, job);
     }
 }

@@ -69,18 +69,13 @@ static void io_log_commit(void *context, struct node_log_batch *batch)
     worker_submit(&pump->log_writer.worker, job);
 }
 
-static void submit_flush(struct pump *pump, struct job *job)
-{
-    pump->flush_began_ns = clock_boottime_ns(); /* a node has one flush at a time */
-    worker_submit(&pump->flusher, job);
-}
-
 static void io_flush(void *context, struct node_flush_job *flush)
 {
     struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);
     struct job *job = pump_job_acquire(pump, JOB_FLUSH);
     job->flush = flush;
-    submit_flush(pump, job);
+    pump->flush_began_ns = clock_boottime_ns(); /* a node has one flush at a time */
+    worker_submit(&pump->flusher, job);
 }
 
 static void io_log_read(void *context, struct node_log_read *read)
@@ -102,9 +97,6 @@ static void io_snapshot(void *context, struct node_snapshot_job *snapshot)
         break;
     case NODE_THREAD_BACKGROUND:
         worker_submit(&pump->background.worker, job);
-        break;
-    case NODE_THREAD_FLUSHER:
-        submit_flush(pump, job);
         break;
     }
 }

@@ -171,12 +171,6 @@ static void on_timer(uv_poll_t *handle, int status, int events)
     pump->armed_ns = UINT64_MAX;
 }
 
-static void count_flush(struct pump *pump)
-{
-    pump->flushes_ns += clock_boottime_ns() - pump->flush_began_ns;
-    pump->flush_began_ns = 0;
-}
-
 static void complete(struct pump *pump, struct job *job)
 {
     switch (job->kind) {
@@ -192,14 +186,14 @@ static void complete(struct pump *pump, struct job *job)
         pump_io(pump).fail(pump, 4, &job->fault); /* ends the process */
         return;
     case JOB_FLUSH:
-        count_flush(pump);
+        pump->flushes_ns += clock_boottime_ns() - pump->flush_began_ns;
+        pump->flush_began_ns = 0;
         node_on_flush_done(pump->node, job->flush, job->err, &job->fault);
         break;
     case JOB_LOG_READ:
         node_on_log_read_done(pump->node, job->read, job->err, &job->fault);
         break;
     case JOB_SNAPSHOT:
-        if (node_snapshot_job_thread(job->snapshot) == NODE_THREAD_FLUSHER) count_flush(pump);
         node_on_snapshot_done(pump->node, job->snapshot, job->err, &job->fault);
         break;
     case JOB_PREFETCH:

@@ -88,7 +88,8 @@ libnode_a_SOURCES += \
     src/node/replica/lifecycle.c \
     src/node/replica/replica.h \
     src/node/replica/state.h \
-    src/node/replica/throttle.c
+    src/node/replica/throttle.c \
+    src/node/replica/sweep.c
 
 libnode_a_SOURCES += \
     src/node/requests/coordinator.c \

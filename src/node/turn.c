@@ -141,7 +141,6 @@ void node_abandon_flushes(struct node *node)
 {
     TL_ASSERT(node->is_stopping);
     node_flush_abandon(node);
-    if (node->snapshots.rebuilding != NULL) node_rebuild_yield(node->snapshots.rebuilding);
 }
 
 bool node_is_stopped(const struct node *node)
@@ -218,7 +217,7 @@ static uint64_t next_deadline(const struct node *node)
 static void flush_step(struct node *node)
 {
     struct node_group *group = node_next_to_flush(node);
-    if (group != NULL && !node_rebuild_if_faster(group)) node_group_flush(group);
+    if (group != NULL) node_group_flush(group);
 }
 
 static void turn_groups(struct node *node)

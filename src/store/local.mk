@@ -14,6 +14,8 @@ libstore_a_SOURCES += src/store/env/lmdb_env.c src/store/env/lmdb_env.h src/stor
     src/store/env/lmdb_tree.h src/store/env/lmdb_page.h src/store/env/lmdb_walk.c \
     src/store/env/lmdb_walk.h src/store/env/key_segments.c src/store/env/key_segments.h
 libstore_a_SOURCES += src/store/env/lmdb_readers.c src/store/env/lmdb_readers.h
+libstore_a_SOURCES += src/store/env/lmdb_sweep.c src/store/env/lmdb_sweep.h src/store/log/log_store_sweep.c \
+    src/store/table/table_sweep.c src/store/table/table_unchecked.c
 libstore_a_SOURCES += include/trilith/store/writeout.h src/store/env/writeout.c
 libstore_a_SOURCES += include/trilith/store/read_depth.h src/store/env/read_depth.c
 libstore_a_SOURCES += include/trilith/store/commit_delay.h src/store/log/commit_delay.c

@@ -1,7 +1,7 @@
 /* write_hooks.c - replaces the functions of the C library with which LMDB writes its pages.
  *
  * mdb_txn_commit() writes all pages of a flush and then syncs them, with no callback in between.
- * The linker binds LMDB's calls to the program's own definitions, which pass each write on and then
+ * The linker binds LMDB's calls to the program's own definitions, which pass each write on and
  * report it to writeout.h. LMDB aborts its transaction when a write fails, so it never writes a
  * meta page after a failed write-back.
  *
@@ -72,19 +72,28 @@ static ssize_t next_writev(int fd, const struct iovec *parts, int parts_count)
 
 #endif
 
-/* Returns the result of a write, or -1 if the write-back of earlier writes has failed. */
-static ssize_t after_write(int fd, ssize_t count)
+/* Converts an error of writeout.h to the result of a write. */
+static ssize_t fail(int error)
 {
-    struct writeout *writeout = writeout_of(fd);
-    int error = writeout != NULL && count > 0 ? writeout_step(writeout, fd, (uint64_t)count) : 0;
-    if (error == 0) return count;
     errno = error == EINTR ? EIO : error; /* LMDB would repeat the write, and forget the error */
     return -1;
 }
 
+/* Returns the result of a write, or -1 if the write-back of earlier writes has failed. */
+static ssize_t after_write(struct writeout *writeout, int fd, ssize_t count)
+{
+    int error = count > 0 ? writeout_step(writeout, fd, (uint64_t)count) : 0;
+    return error == 0 ? count : fail(error);
+}
+
 ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
 {
-    return after_write(fd, next_pwrite(fd, data, bytes, offset));
+    struct writeout *writeout = writeout_of(fd);
+    if (writeout == NULL) return next_pwrite(fd, data, bytes, offset);
+
+    int error = writeout_join(writeout, fd, (uint64_t)offset, bytes);
+    if (error != 0) return fail(error);
+    return after_write(writeout, fd, next_pwrite(fd, data, bytes, offset));
 }
 
 ssize_t pwrite64(int fd, const void *data, size_t bytes, off64_t offset)
@@ -94,7 +103,10 @@ ssize_t pwrite64(int fd, const void *data, size_t bytes, off64_t offset)
 
 ssize_t writev(int fd, const struct iovec *parts, int parts_count)
 {
-    if (fd < 0 || writeout_of(fd) == NULL) return next_writev(fd, parts, parts_count);
+    struct writeout *writeout = writeout_of(fd);
+    if (writeout == NULL) return next_writev(fd, parts, parts_count);
+    off_t offset = lseek(fd, 0, SEEK_CUR);
+    if (offset < 0) return -1;
 
     /* Each part may be a large value, so one call may hold many portions. LMDB would treat a short
      * write as an error. */
@@ -102,7 +114,9 @@ ssize_t writev(int fd, const struct iovec *parts, int parts_count)
     for (int first = 0, end = 0; first < parts_count; first = end) {
         size_t bytes = 0;
         while (end < parts_count && bytes < WRITEOUT_BYTES) bytes += parts[end++].iov_len;
-        ssize_t count = after_write(fd, next_writev(fd, parts + first, end - first));
+        int error = writeout_join(writeout, fd, (uint64_t)(offset + total), bytes);
+        if (error != 0) return fail(error);
+        ssize_t count = after_write(writeout, fd, next_writev(fd, parts + first, end - first));
         if (count < 0) return count;
         total += count;
         if ((size_t)count < bytes) break;

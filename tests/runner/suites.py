@@ -251,6 +251,7 @@ LONG = [
     large("resharding", kills=15),
     large("slow_flush", seconds=60),
     large("snapshot", rows=400_000, kills=6, rate=0),
+    large("sweeps", "-k power_cuts", cuts=10),
     large("tentative", rounds=10),
     large("transactions", "-k bank", faults=20, backups=20),
     large("undelete", "-k large_deletion", keys=30_000),

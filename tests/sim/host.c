@@ -752,7 +752,7 @@ static void count_up(struct sim *sim, struct sim_node *node)
     counters->snapshot_resumes += metrics->snapshot_resumes_count;
     counters->snapshots_failed += metrics->snapshots_failed_count;
     counters->rebuilds += metrics->tables_rebuilt_count;
-    counters->optional_rebuilds += metrics->optional_rebuilds_count;
+    counters->sweeping_flushes += metrics->sweeping_flushes_count;
     counters->memtable_growths += metrics->memtable_growths_count;
     counters->memtable_shrinks += metrics->memtable_shrinks_count;
     counters->histories_grown += metrics->history_growths_count;

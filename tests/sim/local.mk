@@ -43,7 +43,7 @@ libsimlog_a_SOURCES = tests/sim/mirror_store.h src/store/env/lmdb_env.c src/stor
     src/store/log/log_store_read.c src/store/log/log_store_record.c \
     src/store/log/log_store_redo.c src/store/log/log_store_replica.c src/store/log/log_store_tail.c \
     src/store/env/lmdb_walk.c src/store/log/log_store_verify.c src/store/env/lmdb_crash.c \
-    src/store/env/lmdb_readers.c
+    src/store/env/lmdb_readers.c src/store/env/lmdb_sweep.c src/store/log/log_store_sweep.c
 libsimlog_a_CPPFLAGS = $(AM_CPPFLAGS) $(LMDB_CFLAGS) -include $(top_srcdir)/tests/sim/mirror_store.h
 
 SIM_LIBS = libsim.a libnode.a libplacement.a libkv.a libsim.a libsimlog.a libraft.a libwire.a libsecurity.a \

@@ -333,6 +333,18 @@ static void commit(struct mem_table *durable, const struct memtable *memtable,
     merge_commit(&merge, durable);
 }
 
+/* The simulated disk has no page cache that could hide a failed write. */
+bool table_needs_disk_check(const struct table_reader *reader)
+{
+    (void)reader;
+    return false;
+}
+
+void table_end_disk_check(struct table_reader *reader)
+{
+    (void)reader;
+}
+
 enum tl_err table_flush(struct table *table, const struct memtable *memtable,
                         struct tl_fault *out_fault)
 {

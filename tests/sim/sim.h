@@ -37,7 +37,7 @@
     X(freezes)                  \
     X(flushes)                  \
     X(rebuilds)                 \
-    X(optional_rebuilds)        \
+    X(sweeping_flushes)         \
     X(memtable_growths)         \
     X(memtable_shrinks)         \
     X(entries_truncated)        \

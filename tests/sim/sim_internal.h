@@ -164,7 +164,7 @@ struct swarm {
     size_t history_bytes;
     /* a quarter of the memory for flushes; with 0, every row fills a memtable */
     uint64_t small_flush_bytes;
-    bool has_ample_memory; /* true if flushes may rebuild their tables because that is faster */
+    bool has_ample_memory; /* true if memtables may be large, and flushes may sweep */
     uint32_t watchers_count;
     uint32_t timed_ppm; /* the share of writes that use a TTL or a lease, or delete a range */
     uint32_t ttl_s_max;

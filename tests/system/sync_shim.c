@@ -23,7 +23,9 @@
  * TL_SHIM_PAGE_FULL=1 fails every flush of a table as if LMDB could not split a page, so that each
  * flush builds a new table. `page_full` fails the commits of the log in that way.
  *
- * TL_SHIM_PAGE_US=N delays a flush in place by N microseconds for each page. Rebuilds stay fast.
+ * TL_SHIM_PAGE_US=N delays a flush by N microseconds for each page. Building a table stays fast.
+ *
+ * `fail_gap` fails the next write of a gap (writeout.h) after it has reached the page cache.
  *
  * TL_SHIM_STOP_AT=TEXT stops the process with SIGSTOP when it first opens a path that contains the
  * text, so that a test can act at exactly that point.
@@ -72,6 +74,8 @@ struct shared {
     _Atomic uint64_t unflushed_meta;  /* nonzero if the log's last flush was that of a record */
     _Atomic uint64_t skip_meta_flush; /* nonzero to omit fdatasync() on the log between commits */
     _Atomic uint64_t fail_meta_flush; /* nonzero to fail that call with EIO */
+    _Atomic uint64_t fail_gap;        /* nonzero to fail the next write of a gap */
+    _Atomic uint64_t gap_end;         /* the offset at which the failed gap ends */
 };
 
 static struct shared *shared;
@@ -271,6 +275,28 @@ int fdatasync(int fd)
     return rc;
 }
 
+static _Thread_local const void *gap_buffer; /* the bytes of the gap that was just read */
+
+ssize_t preadv2(int fd, const struct iovec *parts, int parts_count, off_t offset, int flags)
+{
+    static _Thread_local __typeof__(preadv2) *real_preadv2;
+    if (real_preadv2 == NULL) real_preadv2 = dlsym(RTLD_NEXT, "preadv2");
+    gap_buffer = parts[0].iov_base;
+    return real_preadv2(fd, parts, parts_count, offset, flags);
+}
+
+/* Returns the result of a write that has taken effect, or -1 if it is a gap that is to fail. */
+static ssize_t maybe_fail_gap(const void *data, off_t offset, ssize_t rc)
+{
+    bool is_gap = data == gap_buffer;
+    gap_buffer = NULL;
+    if (!is_gap || shared_get() == NULL || shared->fail_gap == 0) return rc;
+    shared->gap_end = (uint64_t)(offset + rc);
+    if (atomic_exchange(&shared->fail_gap, 0) == LOSE_AND_KILL) (void)raise(SIGKILL);
+    errno = EIO;
+    return -1;
+}
+
 ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
 {
     __typeof__(pwrite) *real_pwrite = dlsym(RTLD_NEXT, "pwrite");
@@ -288,7 +314,7 @@ ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
     if (fd >= 0 && fd < FDS_MAX && is_meta[fd] && rc == (ssize_t)bytes && shared_get() != NULL) {
         shared_get()->commits_count++;
     }
-    return rc;
+    return maybe_fail_gap(data, offset, rc);
 }
 
 ssize_t pwrite64(int fd, const void *data, size_t bytes, off_t offset)

@@ -98,6 +98,13 @@ tests_unit_test_prefetch_CPPFLAGS = $(tests_unit_test_memtable_CPPFLAGS)
 tests_unit_test_prefetch_LDADD = $(tests_unit_test_memtable_LDADD)
 tests_unit_test_prefetch_LDFLAGS = -Wl,--wrap=madvise
 
+check_PROGRAMS += tests/unit/test_sweep
+tests_unit_test_sweep_SOURCES = tests/lib/rows.c tests/lib/tmpdir.c src/trilithd/write_hooks.c \
+    tests/unit/store/test_sweep.c tests/lib/rows.h tests/lib/tmpdir.h
+tests_unit_test_sweep_CPPFLAGS = $(tests_unit_test_memtable_CPPFLAGS)
+tests_unit_test_sweep_LDADD = $(tests_unit_test_memtable_LDADD) -ldl
+tests_unit_test_sweep_LDFLAGS = -Wl,--wrap=fstatfs -Wl,--wrap=preadv2 -Wl,--wrap=pwrite
+
 check_PROGRAMS += tests/unit/test_snapshot
 tests_unit_test_snapshot_SOURCES = tests/lib/full_table.c tests/lib/lmdb_fault.c \
     tests/lib/sys_fault.c tests/lib/tmpdir.c tests/unit/store/test_snapshot.c \
@@ -148,7 +155,7 @@ tests_unit_test_placement_LDADD = libplacement.a libraft.a libwire.a libbase.a $
 check_PROGRAMS += tests/unit/test_node
 tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/node/test_node_defrag.c \
     tests/unit/node/test_node_rebuild.c tests/unit/node/test_flush_costs.c \
-    tests/unit/node/test_node_optional_rebuild.c tests/unit/node/test_freeze.c \
+    tests/unit/node/test_node_slow_flush.c tests/unit/node/test_freeze.c \
     tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
     tests/unit/node/node_cluster.c tests/unit/node/test_interval_tree.c \
     tests/lib/placement_pool.c tests/unit/node/test_log_time.c \

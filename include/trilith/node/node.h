@@ -68,12 +68,13 @@ struct node_log_batch {
     struct node_log_batch *next; /* link in the log writer's queue */
 };
 
-/* A job that calls table_flush(table, memtable), and then table_free_buffers(table, is_busy). The
- * node owns the job, which stays valid until node_on_flush_done(). */
+/* A job that calls table_sweep(table, memtable, &sweep), and then table_free_buffers(table,
+ * is_busy). The node owns the job, which stays valid until node_on_flush_done(). */
 struct node_flush_job {
     raft_group group;
     struct table *table;
     const struct memtable *memtable;
+    struct sweep sweep;
     bool is_busy;
 };
 
@@ -218,7 +219,7 @@ struct node_options {
     /* The highest factor of the size of memtables, and of their age under load; at most
      * MEMTABLE_SCALE_MAX; 0 means 1. */
     uint32_t memtable_scale;
-    /* The memory that is left for the page cache. With 0, a flush never chooses to rebuild. */
+    /* The memory that is left for the page cache. With 0, no flush sweeps. */
     uint64_t page_cache_bytes;
     /* entries between two state digests; default 256, less in the simulator */
     uint32_t digest_interval;
@@ -237,6 +238,7 @@ struct node_options {
     uint64_t replace_after_ns;    /* --replace-after; 0 to replace no member */
     uint64_t remove_after_ns;     /* --remove-after; 0 to remove no member */
     uint64_t defrag_after_ns;     /* --defrag-after; 0 to rewrite tables only on request */
+    bool fills_no_gaps;           /* --no-gap-filling */
     bool skips_start_check;       /* --skip-start-check */
     /* The highest format version of a new cluster; default FORMATS_NEWEST, less in tests. */
     uint8_t bootstrap_formats;
@@ -295,7 +297,6 @@ TL_MUST_CHECK enum tl_err node_snapshot_job_run(struct node_snapshot_job *job,
 enum node_thread {
     NODE_THREAD_SNAPSHOTS,  /* the thread for work on whole tables, for which no request waits */
     NODE_THREAD_BACKGROUND, /* the thread of node_io.log_read() */
-    NODE_THREAD_FLUSHER,    /* the thread of node_io.flush(), which has one job at a time */
 };
 /* Returns the thread on which the job should run. */
 enum node_thread node_snapshot_job_thread(const struct node_snapshot_job *job);

@@ -416,7 +416,9 @@ struct node_metrics {
     uint64_t tables_damaged_count;
     uint64_t tables_repaired_count;
     uint64_t tables_rebuilt_count;
-    uint64_t optional_rebuilds_count;
+    uint64_t sweeping_flushes_count;
+    uint64_t gaps_filled_count;
+    uint64_t gaps_missed_count; /* gaps that were not in the page cache */
     /* The changes from small to large memtables, and back. They alternate. */
     uint64_t memtable_growths_count;
     uint64_t memtable_shrinks_count;

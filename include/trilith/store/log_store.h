@@ -24,6 +24,7 @@
 #define LOG_STORE_GROUPS_MAX 64u
 /* size limit of an entry in the shared tail; a longer entry needs pages of its own anyway */
 #define LOG_TAIL_ENTRY_BYTES_MAX 2000u
+#define LOG_SWEEP_BYTES_MAX (128u * 1024u * 1024u) /* see log_op.may_sweep */
 
 struct log_store;
 struct log_reader;
@@ -86,6 +87,9 @@ struct log_op {
     /* True if short entries may go to the tail that all groups share, which makes a commit for many
      * groups write fewer pages. No other function behaves differently. */
     bool may_use_tail;
+    /* True if the file may have LOG_SWEEP_BYTES_MAX of free pages, so that commits need fewer
+     * writes. The last op of a commit decides. */
+    bool may_sweep;
     const struct raft_hard_state *hard_state; /* the new hard state, or NULL if unchanged */
     /* The highest index covered by a durable table flush, or 0. Entries up to it may be deleted,
      * which happens in batches: see log_piece_bytes(). */

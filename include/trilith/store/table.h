@@ -16,6 +16,7 @@
 #define TL_TABLE_H
 
 #include "trilith/store/memtable.h"
+#include "trilith/store/writeout.h"
 #include "trilith/wire/row.h"
 
 struct table;
@@ -118,6 +119,28 @@ void table_free_buffers(struct table *table, bool is_busy);
  * read; the caller continues with table_rebuild(). */
 TL_MUST_CHECK enum tl_err table_flush(struct table *table, const struct memtable *memtable,
                                       struct tl_fault *out_fault);
+
+/* A *sweep* is a series of flushes that keeps the pages that it frees from reuse. The next sweep
+ * uses them in the order of their addresses, so that it needs fewer and longer writes. */
+struct sweep {
+    /* The size of the pages that a sweep may keep. 0 ends the sweep, and is stored here if the
+     * table cannot sweep. */
+    uint64_t kept_bytes;
+    /* True to join nearby writes by rewriting the pages between them. These pages may hold rows, so
+     * another replica must be able to repair the table. */
+    bool fills_gaps;
+    struct gap_counts out_gaps;
+};
+
+/* Flushes like table_flush(), as a part of a sweep. Only files on ext4 and XFS are swept. */
+TL_MUST_CHECK enum tl_err table_sweep(struct table *table, const struct memtable *memtable,
+                                      struct sweep *sweep, struct tl_fault *out_fault);
+
+/* Returns whether a write of an earlier process may have damaged pages of the reader's table on the
+ * disk that are intact in the page cache. table_end_disk_check() records that a comparison has left
+ * no such page (file_check.h). */
+bool table_needs_disk_check(const struct table_reader *reader);
+void table_end_disk_check(struct table_reader *reader);
 
 /* Makes the running flush and all later flushes end soon with TL_ERR_CANCELED, unless they are
  * nearly complete. The table keeps its state, and may be read. May be called from any thread. */

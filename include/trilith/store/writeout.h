@@ -13,6 +13,7 @@
 #define TL_WRITEOUT_H
 
 #include <stdatomic.h>
+#include <stdbool.h>
 #include <stdint.h>
 
 #include "trilith/base/assert.h"
@@ -20,13 +21,44 @@
 /* The limits of a portion. They take 5 ms at 3,000 IOPS, and 8 ms at 125 MB/s. */
 #define WRITEOUT_WRITES_COUNT 16u
 #define WRITEOUT_BYTES (1024u * 1024u)
+/* The limit while gaps are filled. The disk's bandwidth is then used up, so each commit of the log
+ * waits for a portion. */
+#define WRITEOUT_JOINED_BYTES (512u * 1024u)
+/* A longer gap takes more of such a disk's bandwidth than a further write takes of its IOPS. */
+#define WRITEOUT_GAP_BYTES_MAX (40u * 1024u)
+#define WRITEOUT_MISSED_GAPS_MIN 64u /* the number of missed gaps from which their share counts */
 
-/* The writes to a file since its write-back was last started. It begins as a zeroed struct. */
+struct gap_counts {
+    uint64_t filled_count;
+    uint64_t missed_count; /* the gaps that were not in the page cache */
+};
+
+/* Returns whether so many gaps were missed that further attempts are useless. */
+static inline bool gaps_are_uncached(struct gap_counts gaps)
+{
+    return gaps.missed_count >= WRITEOUT_MISSED_GAPS_MIN && gaps.missed_count > gaps.filled_count;
+}
+
+/* The writes to a file. It begins as a zeroed struct, apart from the first two fields. */
 struct writeout {
+    const atomic_bool *is_canceled; /* the flag that ends the writes with ECANCELED, or NULL */
+    uint32_t gap_bytes_max;         /* the longest gap that writeout_join() fills */
+
+    /* The portion since the write-back was last started. */
     uint32_t writes_count;
     uint64_t bytes;
-    const atomic_bool *is_canceled; /* the flag that ends the writes with ECANCELED, or NULL */
+
+    /* The results of writeout_join(). */
+    uint64_t end;           /* the offset at which the last write ends */
+    bool is_joined;         /* true if that write continues the one before it */
+    uint64_t changed_bytes; /* the size of all writes, without the gaps */
+    struct gap_counts gaps;
 };
+
+/* Announces a write. If it begins shortly after the end of the last one, the cached bytes in
+ * between are written again as they are, so that the disk gets one request instead of two. No other
+ * thread may change these bytes. Returns 0 or an errno. */
+TL_MUST_CHECK int writeout_join(struct writeout *writeout, int fd, uint64_t offset, uint64_t bytes);
 
 /* Counts a write of adjacent bytes, and writes the portion out if it is complete. Returns 0 or an
  * errno. */
@@ -37,11 +69,12 @@ TL_MUST_CHECK int writeout_step(struct writeout *writeout, int fd, uint64_t byte
  * Waits for the disk after each portion. */
 void writeout_close_deleted(int fd);
 
-/* Names the file that LMDB is about to write on the calling thread, or none if fd is -1. */
-void writeout_watch(int fd, const atomic_bool *is_canceled);
+/* Names the file that LMDB is about to write on the calling thread, and lends its state until a
+ * call with -1 and NULL. */
+void writeout_watch(int fd, struct writeout *writeout);
 /* Returns the state of the file if the calling thread watches it, and otherwise NULL. LMDB has no
- * callback for its writes, so a program that wants them paced calls writeout_step() with this state
- * from its own pwrite() and writev(). */
+ * callback for its writes, so a program that wants them paced calls writeout_join() and
+ * writeout_step() with this state from its own pwrite() and writev(). */
 struct writeout *writeout_of(int fd);
 
 #endif

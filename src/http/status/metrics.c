@@ -156,6 +156,15 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
     add_gauge(text, "large_memtables",
               "1 while the load makes this node use more memory for memtables and flushes.",
               metrics->memtable_growths_count - metrics->memtable_shrinks_count);
+    add_counter(text, "sweeping_flushes_total",
+                "Flushes that reused free pages in the order of their addresses.",
+                metrics->sweeping_flushes_count);
+    add_counter(text, "sweep_gaps_filled_total",
+                "Gaps between two writes of a flush that were rewritten to join these writes.",
+                metrics->gaps_filled_count);
+    add_counter(text, "sweep_gaps_missed_total",
+                "Gaps that were not filled, because they were not in the page cache.",
+                metrics->gaps_missed_count);
     add_counter(text, "prefetch_jobs_total", "Batches of reads passed to the prefetch threads.",
                 metrics->prefetch_jobs_count);
     add_gauge(text, "prefetch_queue_depth",
@@ -969,9 +978,6 @@ static void add_maintenance(struct text *text, const struct http_server *server,
     add_counter(text, "tables_rebuilt_total",
                 "Flushes that built a new table, because LMDB could not split a page.",
                 metrics->tables_rebuilt_count);
-    add_counter(text, "optional_rebuilds_total",
-                "Flushes that built a new table because that was faster.",
-                metrics->optional_rebuilds_count);
     add_counter(text, "logs_damaged_total",
                 "Times that a log of this node had damaged entries that were not needed.",
                 metrics->logs_damaged_count);

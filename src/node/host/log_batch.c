@@ -60,7 +60,10 @@ void node_issue_batch(struct node *node, struct node_batch *batch)
     TL_ASSERT(batch->log.ops_count <= NODE_GROUPS_MAX);
     TL_ASSERT(batch->next == NULL);
     uint32_t formats = data_dir_formats(node->store.data_dir);
-    for (uint32_t i = 0; i < batch->log.ops_count; i++) batch->log.ops[i].formats = formats;
+    for (uint32_t i = 0; i < batch->log.ops_count; i++) {
+        batch->log.ops[i].formats = formats;
+        batch->log.ops[i].may_sweep = node->flush.sweeps_log;
+    }
 
     batch->log.issued_ns = node->now_ns;
     batch->paused_ns = node->patience.paused_ns;

@@ -14,7 +14,8 @@
  * A table is also verified when it is "unchecked": after a start, and when its state differs from
  * the other replicas'. A disk that has lost a write leaves an older page with valid checksums,
  * which only the table's digests reveal. Small tables are verified before the node starts to serve,
- * and the others ahead of any scrub. That check pauses only while the node serves clients.
+ * and the others ahead of any scrub. That check pauses only while the node serves clients. It
+ * compares the file with the disk only if a write may have failed (table_needs_disk_check()).
  *
  * LMDB cannot reuse pages while the read transaction is open. If that makes the file grow, the
  * pauses end. A check that long_job.c aborts is repeated later.
@@ -356,7 +357,10 @@ static enum tl_err check_now(struct node_group *group, bool reads_disk, struct t
 static enum tl_err check_at_open(struct node_group *group, struct tl_fault *out_fault)
 {
     enum tl_err err = check_now(group, false, out_fault);
-    node_group_set_unchecked(group, node_snapshot_is_shortage(err));
+    const struct node_snapshot_job *job = &group->node->scrub.job;
+    if (err == TL_OK) node_scrub_report_disk(group->node, job);
+    node_group_set_unchecked(group, err == TL_OK ? job->disk.is_inconclusive
+                                                 : node_snapshot_is_shortage(err));
     return node_group_is_unchecked(group) || node_group_is_damaged(group) ? TL_OK : err;
 }
 

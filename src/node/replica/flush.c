@@ -183,6 +183,16 @@ static void choose_size(struct node *node)
     }
 }
 
+/* Decides whether flushes sweep. Larger memtables are tried first. */
+static void choose_sweeping(struct node *node)
+{
+    uint64_t rate = 0;
+    bool is_largest = node->flush.sizing.is_large || !can_grow(node);
+    for (uint32_t i = 0; i < node->groups_count && is_largest; i++)
+        rate += flush_costs_rate(&node->groups[i]->flush.costs, node->now_ns);
+    flush_sweeping_choose(&node->flush.sweeping, rate, small_pages(node));
+}
+
 /* Counts the groups among which the memory limit for memtables is divided. A group with a nearly
  * empty memtable is not counted, which leaves its share to the others. */
 void node_share_memtables(struct node *node)
@@ -288,9 +298,6 @@ static void freeze(struct node_group *group, bool is_filled)
     TL_ASSERT(frozen_count < VIEW_FROZEN_MAX);
     TL_ASSERT(group->apply.conf != NULL);
     attach_histories(group);
-    if (frozen_count == 0)
-        group->flush.is_oldest_small =
-            group->flush.was_filled && !node_group_is_memtable_full(group);
     flush_costs_record_freeze(&group->flush.costs,
                               memtable_pages(views_active(group->storage.views)), node->now_ns);
     group->flush.memtable_revision = group->state.group.revision;
@@ -329,6 +336,7 @@ void node_group_reset_flush(struct node_group *group)
     flush->memtable_revision = group->state.group.revision;
     flush->durable_index = group->state.group.index;
     flush->memtable_began_ns = 0;
+    flush->kept_bytes = 0;
     flush->costs.has_reached_small = false;
     memset(flush->frozen_order, 0, sizeof flush->frozen_order);
     group->throttle = (struct group_throttle){.rate = 0};
@@ -342,8 +350,7 @@ void node_group_want_flush(struct node_group *group, raft_index index)
 
 bool node_is_flushing(const struct node *node)
 {
-    return node->flush.group != NULL ||
-           (node->snapshots.rebuilding != NULL && node->snapshots.rebuild.is_optional);
+    return node->flush.group != NULL;
 }
 
 struct node_group *node_next_to_flush(const struct node *node)
@@ -381,6 +388,7 @@ void node_group_flush(struct node_group *group)
     TL_ASSERT(memtable_first(memtable) == group->flush.durable_index);
     TL_ASSERT(memtable_final(memtable)->index <= group->core.applicable);
 
+    choose_sweeping(node);
     node->flush.group = group;
     node->flush.index = memtable_final(memtable)->index;
     node->flush.began_ns = node->now_ns;
@@ -388,6 +396,7 @@ void node_group_flush(struct node_group *group)
         .group = group->id,
         .table = group->storage.table,
         .memtable = memtable,
+        .sweep = node_group_plan_sweep(group),
         .is_busy = expects_large_flush(group),
     };
     node->io.flush(node->io.context, &node->flush.job);
@@ -403,11 +412,13 @@ void node_group_flushed_in_place(struct node_group *group)
 {
     struct node *node = group->node;
     bool is_sample = group->throttle.frozen_costs[0] > 0;
-    uint64_t pages = is_sample ? memtable_pages(node->flush.job.memtable) : 0;
+    uint64_t pages = memtable_pages(node->flush.job.memtable);
     uint64_t spent_ns = node->now_ns - node->flush.began_ns;
-    flush_costs_record_in_place(&group->flush.costs, pages, spent_ns);
+    node_group_record_sweep(group, &node->flush.job.sweep);
+    if (is_sample && group->flush.kept_bytes == 0)
+        flush_mean_record(&node->flush.sweeping.mean, pages, spent_ns, small_pages(node));
     if (is_sample && !node->flush.sizing.is_large && can_grow(node)) {
-        flush_sizing_record(&node->flush.sizing, pages, spent_ns, small_pages(node));
+        flush_mean_record(&node->flush.sizing.mean, pages, spent_ns, small_pages(node));
         choose_size(node);
     }
 
@@ -422,7 +433,6 @@ void node_group_flushed(struct node_group *group, uint64_t began_ns)
     group->flush.durable_index = views_base(group->storage.views);
     memmove(&group->flush.frozen_order[0], &group->flush.frozen_order[1],
             sizeof group->flush.frozen_order - sizeof group->flush.frozen_order[0]);
-    group->flush.is_oldest_small = false;
     node_throttle_record_flush(group, began_ns);
     if (node->now_ns >= node->flush.load.busy_until_ns)
         raft_shrink_cache(group->raft, QUIET_CACHE_BYTES);

@@ -518,17 +518,14 @@ bool node_group_replace_table(struct node_group *group, struct table *table)
     return create_reader(group);
 }
 
-bool node_group_use_rebuilt(struct node_group *group, struct table *table, uint64_t began_ns,
-                            bool is_sample)
+bool node_group_use_rebuilt(struct node_group *group, struct table *table, uint64_t began_ns)
 {
     kv_table_destroy(TL_TAKE(&group->storage.kv));
     views_rebuilt(group->storage.views, table);
     group->storage.table = table;
-    if (!is_sample) group->throttle.frozen_costs[0] = 0;
+    /* A rebuild may have waited, and so says nothing about the speed of flushes. */
+    group->throttle.frozen_costs[0] = 0;
     node_group_flushed(group, began_ns);
-    if (is_sample)
-        flush_costs_record_rebuild(&group->flush.costs, table_data_bytes(table),
-                                   group->node->now_ns - began_ns);
     return create_reader(group);
 }
 

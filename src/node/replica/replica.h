@@ -97,6 +97,12 @@ void node_flush_stop_step(struct node *node);
 /* Cancels the running flush in place, and begins no other. */
 void node_flush_abandon(struct node *node);
 
+/* ---- sweep.c ---- */
+/* Returns the sweep for the flush of the group that is beginning. */
+struct sweep node_group_plan_sweep(struct node_group *group);
+/* Records the results of a successful flush. */
+void node_group_record_sweep(struct node_group *group, const struct sweep *sweep);
+
 /* ---- throttle.c ---- */
 /* Records the active memtable, which is about to be frozen. */
 void node_throttle_record_freeze(struct node_group *group);
@@ -146,10 +152,10 @@ void node_group_name_table(struct node_group *group, const char *dir, uint64_t n
 /* Makes the replica continue from the state of `table`, which it takes over, and discards its
  * memtables. No flush of the group may be running. Returns false if the node has failed. */
 TL_MUST_CHECK bool node_group_replace_table(struct node_group *group, struct table *table);
-/* Ends a flush that has built `table`, which the replica takes over. is_sample is true if the
- * duration shows the speed of flushes. Returns false if the node has failed. */
+/* Ends a flush that has built `table`, which the replica takes over. Returns false if the node has
+ * failed. */
 TL_MUST_CHECK bool node_group_use_rebuilt(struct node_group *group, struct table *table,
-                                          uint64_t began_ns, bool is_sample);
+                                          uint64_t began_ns);
 void node_group_set_conf(struct node_group *group, struct bytes conf);
 void node_group_mute(struct node_group *group);
 

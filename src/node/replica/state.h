@@ -86,7 +86,7 @@ struct group_flush {
     /* The node-wide sequence numbers of the frozen memtables, oldest first. The memtable with the
      * node's lowest number is flushed next. */
     uint64_t frozen_order[VIEW_FROZEN_MAX];
-    bool is_oldest_small;  /* true if the oldest one was frozen for its size before it was full */
+    uint64_t kept_bytes;   /* the limit of the free pages that the table's sweep keeps, or 0 */
     bool was_filled;       /* true if the newest one was frozen for its size, small or large */
     raft_index stop_index; /* the index up to which a stopping node flushes before it exits */
     /* the log index up to which entries are flushed to the table as soon as they are applied */
@@ -105,6 +105,9 @@ struct node_flush {
     uint64_t recent_cost; /* the decaying sum of the costs of large flushes (node_write_cost()) */
     uint64_t recent_ns;   /* the same sum of their durations */
     struct flush_sizing sizing;
+    struct flush_sweeping sweeping;
+    bool sweeps_log;           /* the value of log_op.may_sweep */
+    uint64_t sweeps_resume_ns; /* the end of the pause after gaps were not in the page cache */
     struct freeze_load load;
     /* The number of groups with many recent writes, at least 1. Their memtables share the memory
      * limit of one memtable. */

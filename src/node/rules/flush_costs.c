@@ -1,20 +1,13 @@
-/* flush_costs.c - decides how large memtables become, and whether a flush rebuilds its table. */
+/* flush_costs.c - decides how large memtables become, and whether flushes sweep. */
 
 #include "flush_costs.h"
 
 #include "trilith/base/assert.h"
 
-/* The utilization from which flushes in place do not keep up. A flood of writes stays well below
- * 1000, because each flush slows the log's commits, and with them the clients. */
-#define HIGH_UTILIZATION 500u
-#define LOW_UTILIZATION 400u  /* the utilization down to which rebuilds continue */
-#define ASSUMED_KIB_NS 10000u /* the cost of the first rebuild: 100 MB/s */
-#define FORGET_SHARE 16u      /* the share by which a high, unconfirmed cost of rebuilds falls */
-#define APPENDS_COUNT 2u      /* LMDB reuses a page in the second transaction after freeing it */
-/* The keys or the disk may change, so a flush in place (a *probe*) measures its cost again. A probe
- * is slow, so the number of rebuilds between two probes grows by this factor: 4, 16, 64. */
-#define PROBE_FACTOR 4u
-#define PROBES_COUNT_MAX 2u
+/* The utilization from which flushes fall behind. A flood of writes stays well below 1000,
+ * because each flush slows the log's commits, and with them the clients. */
+#define SWEEP_UTILIZATION 500u
+#define SWEEP_END_UTILIZATION 400u /* the utilization down to which sweeps continue */
 
 /* The utilization from which memtables grow. A slow disk has few writes to spare, and those of a
  * flush delay the log's, so saving them is worth the memory under a much lighter load. */
@@ -24,7 +17,7 @@
 #define SHRINK_SHARE 2u           /* memtables shrink below this fraction of that utilization */
 /* The cost of a page is the mean over the pages of at least this many small memtables, and at most
  * twice as many. One stall of the disk therefore changes it little. */
-#define SIZING_MEMTABLES_COUNT 2u
+#define MEAN_MEMTABLES_COUNT 2u
 
 void flush_costs_record_small(struct flush_costs *costs, uint64_t pages, uint64_t fill_ns)
 {
@@ -43,80 +36,43 @@ void flush_costs_record_freeze(struct flush_costs *costs, uint64_t pages, uint64
     costs->has_reached_small = false;
 }
 
-void flush_costs_record_in_place(struct flush_costs *costs, uint64_t pages, uint64_t spent_ns)
+/* Returns the pages a second of a memtable that took fill_ns. The next memtable may be twice as
+ * large, so the load has fallen if that has already taken more than twice as long. */
+static uint64_t rate_of(uint64_t pages, uint64_t fill_ns, uint64_t waited_ns)
 {
-    if (costs->appends_count > 0) {
-        costs->appends_count--;
-        return;
-    }
-    if (pages == 0) return;
-
-    costs->page_ns = spent_ns / pages;
-    costs->probes_count =
-        costs->rebuilds_count > 0 ? TL_MIN(costs->probes_count + 1, PROBES_COUNT_MAX) : 0;
-    costs->rebuilds_count = 0;
-
-    /* Otherwise one stall of the disk during a rebuild would prevent all later rebuilds. */
-    if (costs->kib_ns > ASSUMED_KIB_NS) costs->kib_ns -= costs->kib_ns / FORGET_SHARE;
+    return pages * 1000000 / (TL_MAX(fill_ns, waited_ns / 2) / 1000 + 1);
 }
 
-void flush_costs_record_rebuild(struct flush_costs *costs, uint64_t table_bytes, uint64_t spent_ns)
+uint64_t flush_costs_rate(const struct flush_costs *costs, uint64_t now_ns)
 {
-    costs->kib_ns = spent_ns / (table_bytes / 1024 + 1);
-    costs->appends_count = APPENDS_COUNT;
-    costs->rebuilds_count++;
+    return rate_of(costs->frozen_pages, costs->interval_ns, now_ns - costs->frozen_ns);
 }
-
-uint64_t flush_costs_utilization(const struct flush_costs *costs, uint64_t now_ns)
-{
-    /* A memtable may be twice as large as the last one. After that time the load has fallen. */
-    uint64_t interval_ns = TL_MAX(costs->interval_ns, (now_ns - costs->frozen_ns) / 2);
-    return costs->frozen_pages * costs->page_ns / (interval_ns / 1000 + 1);
-}
-
-static bool is_probe_due(const struct flush_costs *costs)
-{
-    uint32_t rebuilds_max = PROBE_FACTOR;
-    for (uint32_t i = 0; i < costs->probes_count; i++) rebuilds_max *= PROBE_FACTOR;
-    return costs->rebuilds_count >= rebuilds_max;
-}
-
-bool flush_costs_favor_rebuild(const struct flush_costs *costs, uint64_t pages,
-                               uint64_t table_bytes, uint64_t utilization)
-{
-    uint64_t utilization_min = costs->rebuilds_count > 0 ? LOW_UTILIZATION : HIGH_UTILIZATION;
-    if (utilization < utilization_min || costs->appends_count > 0 || is_probe_due(costs))
-        return false;
-    uint64_t kib_ns = costs->kib_ns != 0 ? costs->kib_ns : ASSUMED_KIB_NS;
-    return (table_bytes / 1024 + 1) * kib_ns < pages * costs->page_ns;
-}
-
-/* ---- the size of memtables ---- */
 
 uint64_t flush_costs_small_rate(const struct flush_costs *costs, uint64_t now_ns)
 {
-    /* As above, the load has fallen if the active memtable takes more than twice as long. */
     uint64_t waited_ns = costs->has_reached_small ? 0 : now_ns - costs->frozen_ns;
-    uint64_t interval_ns = TL_MAX(costs->small_ns, waited_ns / 2);
-    return costs->small_pages * 1000000 / (interval_ns / 1000 + 1);
+    return rate_of(costs->small_pages, costs->small_ns, waited_ns);
 }
 
-void flush_sizing_record(struct flush_sizing *sizing, uint64_t pages, uint64_t spent_ns,
-                         uint64_t small_pages)
+void flush_mean_record(struct flush_mean *mean, uint64_t pages, uint64_t spent_ns,
+                       uint64_t small_pages)
 {
-    TL_ASSERT(!sizing->is_large);
-    sizing->pages += pages;
-    sizing->spent_ns += spent_ns;
-    if (sizing->pages > 2 * SIZING_MEMTABLES_COUNT * small_pages) {
-        sizing->pages /= 2;
-        sizing->spent_ns /= 2;
+    mean->pages += pages;
+    mean->spent_ns += spent_ns;
+    if (mean->pages > 2 * MEAN_MEMTABLES_COUNT * small_pages) {
+        mean->pages /= 2;
+        mean->spent_ns /= 2;
     }
+}
+
+static uint64_t page_ns_of(const struct flush_mean *mean, uint64_t small_pages)
+{
+    return mean->spent_ns / (TL_MAX(mean->pages, MEAN_MEMTABLES_COUNT * small_pages) + 1);
 }
 
 uint64_t flush_sizing_choose(struct flush_sizing *sizing, uint64_t rate, uint64_t small_pages)
 {
-    uint64_t pages = TL_MAX(sizing->pages, SIZING_MEMTABLES_COUNT * small_pages);
-    uint64_t page_ns = sizing->spent_ns / (pages + 1);
+    uint64_t page_ns = page_ns_of(&sizing->mean, small_pages);
     uint64_t utilization = rate * page_ns / 1000000;
     uint64_t limit = page_ns >= SLOW_DISK_PAGE_NS ? SLOW_DISK_GROW_UTILIZATION : GROW_UTILIZATION;
 
@@ -127,4 +83,10 @@ uint64_t flush_sizing_choose(struct flush_sizing *sizing, uint64_t rate, uint64_
         *sizing = (struct flush_sizing){.is_large = false};
     }
     return utilization;
+}
+
+void flush_sweeping_choose(struct flush_sweeping *sweeping, uint64_t rate, uint64_t small_pages)
+{
+    uint64_t utilization = rate * page_ns_of(&sweeping->mean, small_pages) / 1000000;
+    sweeping->is_on = utilization >= (sweeping->is_on ? SWEEP_END_UTILIZATION : SWEEP_UTILIZATION);
 }

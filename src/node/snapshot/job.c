@@ -427,22 +427,25 @@ static enum tl_err check_slice(struct node_snapshot_job *job, struct tl_fault *o
     enum tl_err err = TL_OK;
     if (job->file_check == NULL)
         err = file_check_begin(job->dir, job->group, &job->file_check, out_fault);
-    if (err == TL_OK && job->reads_disk && !file_check_compare(job->file_check, job->slice_bytes))
+    bool is_table = job->reader != NULL;
+    bool reads_disk = job->reads_disk || (is_table && table_needs_disk_check(job->reader));
+    if (err == TL_OK && reads_disk && !file_check_compare(job->file_check, job->slice_bytes))
         return TL_OK;
+
     bool is_done = false;
     if (err == TL_OK) {
-        err = job->reader != NULL ? walk_table(job, &is_done, out_fault)
-                                  : walk_log(job, &is_done, out_fault);
+        err = is_table ? walk_table(job, &is_done, out_fault) : walk_log(job, &is_done, out_fault);
     }
     if (err == TL_OK && is_done) err = file_check_rewrite(job->file_check, &job->disk, out_fault);
+    if (err == TL_OK && is_done && is_table && !job->disk.is_inconclusive)
+        table_end_disk_check(job->reader);
     if (err != TL_OK || is_done) node_snapshot_job_clear(job);
     return err;
 }
 
 enum node_thread node_snapshot_job_thread(const struct node_snapshot_job *job)
 {
-    if (job->kind == SNAPSHOT_JOB_READ) return NODE_THREAD_BACKGROUND;
-    return job->is_optional ? NODE_THREAD_FLUSHER : NODE_THREAD_SNAPSHOTS;
+    return job->kind == SNAPSHOT_JOB_READ ? NODE_THREAD_BACKGROUND : NODE_THREAD_SNAPSHOTS;
 }
 
 static enum tl_err run(struct node_snapshot_job *job, struct tl_fault *out_fault)
@@ -483,12 +486,4 @@ enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault
     enum tl_err err = run(job, out_fault);
     atomic_store(&job->is_running, false);
     return err;
-}
-
-void node_rebuild_yield(struct node_group *group)
-{
-    struct node *node = group->node;
-    if (group != node->snapshots.rebuilding || !node->snapshots.rebuild.is_optional) return;
-    group->rebuild.check_ns = node->now_ns + REBUILD_PAUSE_NS;
-    atomic_store(&node->snapshots.rebuild.is_canceled, true);
 }

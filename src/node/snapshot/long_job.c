@@ -68,18 +68,21 @@ void node_long_job_abort(struct node *node, struct long_job *job, enum tl_err er
 
 /* ---- what the jobs pin ---- */
 
-/* A file grows only when it has no reusable page, so all pages without data are pinned then.
- * Counting only the growth would give each repetition of a job another quarter of the disk. */
+/* A file grows only when it has no reusable page, so all pages without data are pinned then, apart
+ * from those that a sweep keeps. Counting only the growth would give each repetition of a job
+ * another quarter of the disk. */
 static uint64_t pinned_pages_bytes(const struct node *node, const struct long_job *job)
 {
-    const struct group_storage *storage = &node_find_group(node, job->group)->storage;
+    const struct node_group *group = node_find_group(node, job->group);
+    const struct group_storage *storage = &group->storage;
     /* A job pins all of a replaced table, but a scrub ends by itself then. */
     if (storage->table_number != job->table_number)
         return job->kind == NODE_JOB_SCRUB ? 0 : job->table_file_bytes;
 
     uint64_t file_bytes = table_file_bytes(storage->table);
     if (file_bytes <= job->table_file_bytes) return 0;
-    return file_bytes - TL_MIN(file_bytes, table_data_bytes(storage->table));
+    uint64_t own_bytes = table_data_bytes(storage->table) + group->flush.kept_bytes;
+    return file_bytes - TL_MIN(file_bytes, own_bytes);
 }
 
 /* The space of the log archives is not charged to a job. They yield when the log exceeds it. */

@@ -1,12 +1,8 @@
 /* rebuild.c - flushes a memtable by building a new table.
  *
- * A rebuild is *needed* after TL_ERR_PAGE_FULL. LMDB fails to split some valid pages
+ * A rebuild is needed after TL_ERR_PAGE_FULL. LMDB fails to split some valid pages
  * (src/store/FORMAT.md 5), and would fail again in every retry and on every replica. The group's
  * flushes pause until the rebuild has succeeded on the snapshot thread.
- *
- * An *optional* rebuild is only faster than a flush in place (rules/flush_costs.h). It never waits:
- * if anything is in its way, or if it fails, the memtable is flushed in place. It runs on the
- * flusher, because one rebuild after another would starve the jobs of the snapshot thread.
  *
  * 1. The thread builds a new table from the old table and the oldest frozen memtable.
  * 2. One transaction of the log store records the new table's number. This is the atomic switch.
@@ -29,10 +25,6 @@
 #define SHORTAGE_PAUSE_NS 10000000000ull /* the pause after a shortage of descriptors or memory */
 /* An attempt that runs out of space raises the next estimate by 1/OVERRUN_SHARE. */
 #define OVERRUN_SHARE 4u
-#define COMFORT_FACTOR 2u /* the multiple of its space and memory that an optional rebuild needs */
-/* The most replaced tables beside which a rebuild is optional. Each keeps its map, its descriptors
- * and possibly the page buffers of its flushes. */
-#define RETIRED_TABLES_MAX 2u
 
 static bool is_needed(const struct node_group *group)
 {
@@ -46,91 +38,23 @@ static uint64_t estimate_table_bytes(const struct node_group *group)
            memtable_bytes(views_oldest_frozen(group->storage.views));
 }
 
-/* Starts the job, which ends if less than free_bytes_min is free. Returns false if the table has
- * too many readers. */
-static bool begin(struct node_group *group, uint64_t free_bytes_min)
+/* Starts the job, which ends if less than free_bytes_min is free. Does nothing if the table has too
+ * many readers. */
+static void begin(struct node_group *group, uint64_t free_bytes_min)
 {
     struct node *node = group->node;
     struct node_snapshot_job *job = &node->snapshots.rebuild;
-    if (!node_snapshot_prepare_cut(group, job)) return false;
+    if (!node_snapshot_prepare_cut(group, job)) return;
 
     node_snapshot_prepare_table(group, job);
     job->memtable = views_oldest_frozen(group->storage.views);
-    job->is_optional = !group->rebuild.is_needed;
     job->free_bytes_min = free_bytes_min;
     /* The table may be larger than its limit, if the limit was lowered. */
     job->map_bytes = TL_MAX(job->map_bytes, table_file_bytes(group->storage.table));
 
     node->snapshots.rebuilding = group;
     node_snapshot_give(node, job, SNAPSHOT_JOB_REBUILD);
-    return true;
 }
-
-/* ---- optional rebuilds ---- */
-
-static struct retired_tables count_retired(const struct node *node)
-{
-    struct retired_tables tables = {0};
-    for (uint32_t i = 0; i < node->groups_count; i++)
-        views_count_retired(node->groups[i]->storage.views, &tables);
-    return tables;
-}
-
-/* Returns whether an optional rebuild of the table may begin or continue. */
-static bool is_allowed(const struct node_group *group)
-{
-    struct node *node = group->node;
-    if (node_group_is_damaged(group) || group->replica.is_muted || node->flush.is_abandoned ||
-        node->now_ns < group->rebuild.check_ns || node_receive_find(node, group->id) != NULL)
-        return false;
-    if (!node_backup_is_using(group) && !node_send_is_using(group)) return true;
-
-    /* The job would pin the whole old file, and must not be aborted for that. */
-    uint64_t bytes = count_retired(node).file_bytes + table_file_bytes(group->storage.table);
-    return COMFORT_FACTOR * bytes < node_space_now(node)->free_bytes / JOB_PINNED_SHARE;
-}
-
-/* Returns the free space at which an optional rebuild gives up, before writes or other jobs do. */
-static uint64_t optional_reserve_bytes(const struct node *node)
-{
-    uint64_t bytes = 4 * node->options.free_bytes_min;
-    for (uint32_t i = 0; i < node->groups_count; i++)
-        bytes += views_unflushed_bytes(node->groups[i]->storage.views);
-    return bytes;
-}
-
-/* Returns whether a further table fits easily on the disk, and into the page cache. */
-static bool fits_comfortably(const struct node *node, uint64_t table_bytes)
-{
-    struct retired_tables retired = count_retired(node);
-    uint64_t cached_bytes = table_bytes + retired.file_bytes;
-    for (uint32_t i = 0; i < node->groups_count; i++)
-        cached_bytes += table_data_bytes(node->groups[i]->storage.table);
-
-    return retired.count <= RETIRED_TABLES_MAX &&
-           COMFORT_FACTOR * cached_bytes <= node->options.page_cache_bytes &&
-           COMFORT_FACTOR * table_bytes + optional_reserve_bytes(node) <= node_free_bytes(node);
-}
-
-bool node_rebuild_if_faster(struct node_group *group)
-{
-    struct node *node = group->node;
-    if (group->id == 0 || node->snapshots.rebuilding != NULL) return false;
-    if (group->flush.is_oldest_small) return false; /* larger memtables are tried first */
-
-    uint64_t utilization = 0;
-    for (uint32_t i = 0; i < node->groups_count; i++)
-        utilization += flush_costs_utilization(&node->groups[i]->flush.costs, node->now_ns);
-    uint64_t pages = memtable_pages(views_oldest_frozen(group->storage.views));
-    uint64_t table_bytes = estimate_table_bytes(group);
-    if (!flush_costs_favor_rebuild(&group->flush.costs, pages, table_bytes, utilization))
-        return false;
-
-    if (!fits_comfortably(node, table_bytes) || !is_allowed(group)) return false;
-    return begin(group, optional_reserve_bytes(node));
-}
-
-/* ---- needed rebuilds ---- */
 
 /* Returns whether a snapshot or a defrag is creating the group's next table. A defrag that waits
  * for the flush does not count. */
@@ -180,25 +104,17 @@ uint64_t node_rebuild_missing_bytes(const struct node *node)
 static void maybe_begin(struct node_group *group)
 {
     group->rebuild.check_ns = group->node->now_ns + CHECK_INTERVAL_NS;
-    if (!is_being_replaced(group) && check_space(group)) (void)begin(group, reserve_bytes(group));
+    if (!is_being_replaced(group) && check_space(group)) begin(group, reserve_bytes(group));
 }
 
 /* ---- the end of the job ---- */
-
-/* Returns whether the group still wants the table that is being built. */
-static bool is_wanted(const struct node_group *group)
-{
-    return group->node->snapshots.rebuild.is_optional ? is_allowed(group) : is_needed(group);
-}
 
 /* Handles an attempt that has failed. The job has deleted the incomplete table. */
 static void handle_failure(struct node_group *group, enum tl_err err, const struct tl_fault *fault)
 {
     struct node *node = group->node;
     struct group_rebuild *rebuild = &group->rebuild;
-    if (node->snapshots.rebuild.is_optional && node_marker_of(err, fault) == TABLE_MARKER_NONE) {
-        if (err == TL_ERR_CANCELED && !node->snapshots.rebuild.lacks_space) return;
-    } else if (err == TL_ERR_NO_SPACE || node->snapshots.rebuild.lacks_space) {
+    if (err == TL_ERR_NO_SPACE || node->snapshots.rebuild.lacks_space) {
         rebuild->table_bytes += rebuild->table_bytes / OVERRUN_SHARE;
         rebuild->check_ns = node->now_ns + CHECK_INTERVAL_NS;
     } else if (node_snapshot_is_shortage(err)) {
@@ -219,10 +135,9 @@ void node_rebuild_job_done(struct node *node, enum tl_err err, const struct tl_f
     node_space_changed(node);
 
     if (job->table == NULL) {
-        node_rebuild_yield(group); /* so that the next attempt is a flush in place */
         node->snapshots.rebuilding = NULL;
         if (job->kind == SNAPSHOT_JOB_REBUILD) handle_failure(group, err, fault);
-    } else if (!is_wanted(group)) {
+    } else if (!is_needed(group)) {
         node_snapshot_give(node, job, SNAPSHOT_JOB_ABORT);
     } else {
         node_issue_table_switch(group, job->table_name.number);
@@ -242,14 +157,9 @@ void node_rebuild_switched(struct node *node)
     /* Damage that was found during the switch may have been copied. */
     node_group_copy_marker(group);
 
-    /* A needed rebuild may have waited, and so says nothing about the speed of flushes. */
     struct table *table = TL_TAKE(&job->table);
-    if (!node_group_use_rebuilt(group, table, job->began_ns, job->is_optional)) return;
+    if (!node_group_use_rebuilt(group, table, job->began_ns)) return;
 
-    if (job->is_optional) {
-        node->metrics.optional_rebuilds_count++;
-        return;
-    }
     node->metrics.tables_rebuilt_count++;
     node_log(node, LOG_LEVEL_INFO, "table_rebuilt", "group=%u index=%llu bytes=%llu ms=%llu",
              group->id, (unsigned long long)group->flush.durable_index,
@@ -262,7 +172,7 @@ void node_rebuild_switched(struct node *node)
 void node_rebuild_step(struct node *node)
 {
     struct node_snapshots *snapshots = &node->snapshots;
-    if (snapshots->rebuilding != NULL && !is_wanted(snapshots->rebuilding))
+    if (snapshots->rebuilding != NULL && !is_needed(snapshots->rebuilding))
         atomic_store(&snapshots->rebuild.is_canceled, true);
 
     /* The oldest memtable goes first, so that a group that fails often cannot starve the others. */

@@ -387,8 +387,6 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
         node_receive_end(node, receiving, "a snapshot is about to replace the table");
     }
 
-    if (group != NULL && node_receive_is_wanted(group, info.state.index)) node_rebuild_yield(group);
-
     if (group == NULL || group->replica.is_muted || group == node->snapshots.rebuilding ||
         group == node->recheck.group || (receiving != NULL && receiving->peer == node->self)) {
         reply(node, peer, &busy); /* the table is being created, deleted, rewritten or checked */

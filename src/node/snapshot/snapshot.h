@@ -81,7 +81,6 @@
 
 #define SNAPSHOT_ASK_NS 250000000ull     /* the interval between requests for a snapshot */
 #define SNAPSHOT_REPAIR_NS 3000000000ull /* the time for which a repair request stays valid */
-#define REBUILD_PAUSE_NS 10000000000ull  /* the pause after an optional rebuild has given way */
 
 /* ---- backup.c ---- */
 void node_backups_step(struct node *node);
@@ -155,8 +154,6 @@ const char *node_snapshot_reason(enum tl_err err, const struct tl_fault *fault);
 bool node_snapshot_is_shortage(enum tl_err err);
 /* Frees the contents of a job that will not be executed. */
 void node_snapshot_job_clear(struct node_snapshot_job *job);
-/* Cancels an optional rebuild of the group's table, and begins no other for some time. */
-void node_rebuild_yield(struct node_group *group);
 
 /* ---- long_job.c ---- */
 /* Begins to watch a job, which pins pages or entries from now on. */
@@ -170,9 +167,6 @@ void node_long_jobs_step(struct node *node);
 uint64_t node_long_jobs_deadline(const struct node *node);
 
 /* ---- rebuild.c ---- */
-/* Begins to flush the oldest frozen memtable by an optional rebuild, if that is faster and nothing
- * is in the way. Returns false if the caller has to flush in place. */
-TL_MUST_CHECK bool node_rebuild_if_faster(struct node_group *group);
 /* Begins the rebuild of a table whose flush has failed with TL_ERR_PAGE_FULL, and cancels a rebuild
  * that is no longer wanted. */
 void node_rebuild_step(struct node *node);

@@ -77,7 +77,6 @@ struct node_snapshot_job {
     /* the read transaction of a job that snapshots, copies or checks a table */
     struct table_reader *reader;
     const struct memtable *memtable; /* the memtable that a rebuild flushes; borrowed */
-    bool is_optional;                /* true for a rebuild that was chosen for its speed */
     struct table *table;
     struct snapshot *snapshot;
     struct snapshot_stage *stage;

@@ -461,7 +461,6 @@ enum tl_err lmdb_env_sync_dir(const char *dir, uint32_t group, struct tl_fault *
 
 /* The buffers that one nested transaction frees. As many remain in the end. */
 #define SCRATCH_PAGES_COUNT 32u
-#define SCRATCH_KEY_KIND 0xffu /* the first byte of no stored key */
 
 /* Writes values that take one overflow page each. Returns LMDB's code. */
 static int put_scratch_pages(MDB_txn *txn, MDB_dbi dbi, size_t page_bytes)

@@ -91,6 +91,9 @@ TL_MUST_CHECK enum tl_err lmdb_env_sync_dir(const char *dir, uint32_t group,
  * transaction. After a failure, some buffers merely remain. */
 void lmdb_env_free_buffers(MDB_env *env, MDB_dbi unnamed_dbi, size_t page_bytes, uint64_t bytes);
 
+/* The first byte of no stored key, for items that a transaction adds only temporarily. */
+#define SCRATCH_KEY_KIND 0xffu
+
 /* These functions read integers in native byte order, as LMDB writes them. */
 static inline uint16_t native_u16(const uint8_t *at)
 {

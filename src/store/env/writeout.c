@@ -6,6 +6,7 @@
 #include <fcntl.h>
 #include <stdbool.h>
 #include <sys/stat.h>
+#include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -20,7 +21,7 @@
 #define DELETED_PORTION_BYTES (8 * 1024 * 1024)
 
 static _Thread_local int watched_fd = -1;
-static _Thread_local struct writeout watched;
+static _Thread_local struct writeout *watched;
 static _Thread_local uint64_t mean_ns;
 
 /* Spreads the thread's portions evenly over time. An I/O limit grants a quota for each slice of
@@ -39,16 +40,56 @@ static void spread(uint64_t spent_ns)
     mean_ns = (mean_ns * (MEAN_PORTIONS_COUNT - 1) + portion_ns) / MEAN_PORTIONS_COUNT;
 }
 
+/* Rewrites the bytes from the end of the last write to `offset`, unless they would have to be read
+ * from the disk. Returns 0 or an errno. */
+static int fill_gap(struct writeout *writeout, int fd, uint64_t offset)
+{
+    uint8_t gap[WRITEOUT_GAP_BYTES_MAX];
+    const struct iovec part = {.iov_base = gap, .iov_len = offset - writeout->end};
+    TL_ASSERT(part.iov_len <= sizeof gap);
+    if (preadv2(fd, &part, 1, (off_t)writeout->end, RWF_NOWAIT) != (ssize_t)part.iov_len) {
+        writeout->gaps.missed_count++;
+        return 0;
+    }
+
+    /* The program's pwrite() must not take the gap for a write of LMDB. */
+    struct writeout *outer = TL_TAKE(&watched);
+    ssize_t count = pwrite(fd, gap, part.iov_len, (off_t)writeout->end);
+    watched = outer;
+    if (count < 0) return errno;
+
+    writeout->gaps.filled_count++;
+    writeout->bytes += (uint64_t)count;
+    writeout->end += (uint64_t)count;
+    return 0;
+}
+
+int writeout_join(struct writeout *writeout, int fd, uint64_t offset, uint64_t bytes)
+{
+    bool is_in_portion = writeout->writes_count > 0;
+    bool is_near = offset > writeout->end && offset - writeout->end <= writeout->gap_bytes_max;
+    if (is_in_portion && is_near && !gaps_are_uncached(writeout->gaps)) {
+        int error = fill_gap(writeout, fd, offset);
+        if (error != 0) return error;
+    }
+
+    writeout->is_joined = is_in_portion && offset == writeout->end;
+    writeout->end = offset + bytes;
+    writeout->changed_bytes += bytes;
+    return 0;
+}
+
 int writeout_step(struct writeout *writeout, int fd, uint64_t bytes)
 {
     TL_ASSERT(fd >= 0);
-    writeout->writes_count++;
+    if (!writeout->is_joined) writeout->writes_count++;
     writeout->bytes += bytes;
-    if (writeout->writes_count < WRITEOUT_WRITES_COUNT && writeout->bytes < WRITEOUT_BYTES)
-        return 0;
+    uint64_t bytes_max = writeout->gap_bytes_max > 0 ? WRITEOUT_JOINED_BYTES : WRITEOUT_BYTES;
+    if (writeout->writes_count < WRITEOUT_WRITES_COUNT && writeout->bytes < bytes_max) return 0;
 
     if (writeout->is_canceled != NULL && atomic_load(writeout->is_canceled)) return ECANCELED;
-    *writeout = (struct writeout){.is_canceled = writeout->is_canceled};
+    writeout->writes_count = 0;
+    writeout->bytes = 0;
     uint64_t began_ns = clock_monotonic_ns();
     if (sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) == 0) {
         spread(clock_monotonic_ns() - began_ns);
@@ -77,13 +118,13 @@ void writeout_close_deleted(int fd)
     (void)close(fd); /* frees the remaining blocks */
 }
 
-void writeout_watch(int fd, const atomic_bool *is_canceled)
+void writeout_watch(int fd, struct writeout *writeout)
 {
     watched_fd = fd;
-    watched = (struct writeout){.is_canceled = is_canceled};
+    watched = writeout;
 }
 
 struct writeout *writeout_of(int fd)
 {
-    return fd == watched_fd ? &watched : NULL;
+    return fd == watched_fd ? watched : NULL;
 }

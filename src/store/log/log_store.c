@@ -686,6 +686,7 @@ void log_store_close(struct log_store *store)
     if (store == NULL) {
         return;
     }
+    lmdb_sweep_end(&store->sweep);
     if (store->env != NULL) mdb_env_close(store->env);
     free(store);
 }

@@ -798,12 +798,14 @@ static enum tl_err write_ops(struct log_store *store, struct log_op *ops, uint32
     struct log_commit commit = {.store = store, .fault = fault};
     for (uint32_t i = 0; i < ops_count; i++)
         commit.formats = TL_MAX(commit.formats, ops[i].formats);
+    log_sweep_step(store, ops, ops_count);
     int rc = begin_txn(store, &commit.txn);
     if (rc != MDB_SUCCESS) {
         return log_commit_fail(&commit, rc, "mdb_txn_begin", 0);
     }
 
-    enum tl_err err = TL_OK;
+    rc = lmdb_sweep_prepare(&store->sweep, commit.txn, store->dbi_main);
+    enum tl_err err = rc == MDB_SUCCESS ? TL_OK : log_commit_fail(&commit, rc, "sorting pages", 0);
     bool has_conf = false;
     uint64_t drains_count = store->tail.drains_count;
     for (uint32_t i = 0; i < ops_count && err == TL_OK; i++) {

@@ -35,6 +35,7 @@
 #include "../env/lmdb_crash.h"
 #include "../env/lmdb_env.h"
 #include "../env/lmdb_readers.h"
+#include "../env/lmdb_sweep.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/log_store.h"
 #include "trilith/wire/formats.h"
@@ -161,6 +162,7 @@ struct log_store {
     MDB_dbi dbi_outbox;
     struct log_tail tail;
     struct lmdb_readers readers;
+    struct lmdb_sweep sweep;
     struct log_group groups[LOG_STORE_GROUPS_MAX];
 
     /* Shared. Written by the log writer thread. */
@@ -405,5 +407,10 @@ TL_MUST_CHECK enum tl_err log_commit_replica(const struct log_commit *commit,
 /* Changes the outbox, in the commit's transaction. */
 TL_MUST_CHECK enum tl_err log_commit_outbox(const struct log_commit *commit,
                                             const struct outbox_op *op);
+
+/* ---- log_store_sweep.c ---- */
+
+/* Begins, continues or ends a sweep before the commit of these ops. */
+void log_sweep_step(struct log_store *store, const struct log_op *ops, uint32_t ops_count);
 
 #endif

@@ -452,6 +452,7 @@ enum tl_err table_open(const struct table_options *options, struct table **out_t
         table_close(table);
         return err;
     }
+    if (!table->is_read_only) table_load_unchecked(table);
     reserve_blocks(table);
     *out_table = table;
     return TL_OK;
@@ -480,6 +481,8 @@ void table_close(struct table *table)
         return;
     }
     TL_ASSERT(atomic_load(&table->readers_count) == 0); /* invariant 4 */
+    lmdb_sweep_end(&table->sweep);
+    if (table->latched == TL_OK) table_clear_unchecked(table);
     unmap_pages(table);
     lmdb_map_unwatch(&table->map);
     if (table->env != NULL) mdb_env_close(table->env);
@@ -771,7 +774,9 @@ static enum tl_err flush_steps(struct table *table, const struct memtable *memta
     }
 
     MDB_stat stat;
-    enum tl_err err = flush_rows(&flush, &stat);
+    rc = lmdb_sweep_prepare(&table->sweep, flush.txn, table->dbi);
+    enum tl_err err = rc == MDB_SUCCESS ? flush_rows(&flush, &stat)
+                                        : table_fail(table, rc, "sorting free pages", out_fault);
     if (err != TL_OK) {
         mdb_txn_abort(flush.txn);
         return err;
@@ -790,9 +795,9 @@ static enum tl_err flush_steps(struct table *table, const struct memtable *memta
     return lmdb_env_check_named(table->env, table->dir, table->group, out_fault);
 }
 
-/* Estimates the size of the pages of a flush. An eighth is added for branch pages and for the error
- * of the estimate, because a buffer that is not counted is never freed. */
-static uint64_t flush_bytes_of(const struct memtable *memtable)
+/* An eighth is added for branch pages and for the error of the estimate, because a buffer that is
+ * not counted is never freed. */
+uint64_t table_flush_bytes_of(const struct memtable *memtable)
 {
     uint64_t bytes = memtable_pages(memtable) * MEMTABLE_PAGE_BYTES;
     const struct history_delta *delta = memtable_history(memtable);
@@ -813,16 +818,21 @@ enum tl_err table_flush(struct table *table, const struct memtable *memtable,
         return table->latched;
     }
     (void)lmdb_map_set_current(&table->map);
-    writeout_watch(table->fd, &table->is_canceled);
+    table->writeout = (struct writeout){.is_canceled = &table->is_canceled,
+                                        .gap_bytes_max = table->gap_bytes_max};
+    writeout_watch(table->fd, &table->writeout);
     enum tl_err err = flush_steps(table, memtable, out_fault);
     writeout_watch(-1, NULL);
     (void)lmdb_map_set_current(NULL);
 
     /* A split fails before the commit has written anything, so the table's state is known. */
     if (err != TL_ERR_PAGE_FULL) table->latched = err;
+    if (err == TL_ERR_IO) (void)table_set_unchecked(table); /* the next scrub is the fallback */
     if (err != TL_OK) return err;
+
+    table_clear_unchecked(table);
     table->state = *memtable_final(memtable);
-    table->flush_bytes = flush_bytes_of(memtable);
+    table->flush_bytes = table_flush_bytes_of(memtable);
     table->buffer_bytes = TL_MAX(table->buffer_bytes, table->flush_bytes);
     reserve_blocks(table);
     return TL_OK;

@@ -1,4 +1,4 @@
-/* table_lmdb.h - the structs and checked lookups that table.c shares with table_cursor.c.
+/* table_lmdb.h - the structs and checked lookups that table.c shares with its neighbours.
  *
  * Thread:     as in table.h.
  */
@@ -11,6 +11,7 @@
 #include "../env/lmdb_crash.h"
 #include "../env/lmdb_env.h"
 #include "../env/lmdb_readers.h"
+#include "../env/lmdb_sweep.h"
 #include "table_internal.h"
 
 struct table {
@@ -35,8 +36,13 @@ struct table {
     enum tl_err latched;
     uint64_t flush_bytes;  /* the estimated size of the pages of the last flush */
     uint64_t buffer_bytes; /* the estimated size of the page buffers that LMDB keeps */
+    struct lmdb_sweep sweep;
+    uint32_t gap_bytes_max;   /* the longest gap that the next flush fills */
+    struct writeout writeout; /* the writes of the last flush */
+    bool has_unchecked_file;  /* true while the file of table_unchecked.c exists */
 
     /* Shared. */
+    atomic_bool needs_disk_check;
     atomic_uint readers_count;
     atomic_bool is_canceled; /* true after table_cancel_flush() */
 };
@@ -77,6 +83,16 @@ static inline int txn_get(const struct table *table, MDB_txn *txn, MDB_val *key,
     (void)lmdb_map_set_current(outer);
     return rc;
 }
+
+/* Estimates the size of the pages that the flush of a memtable writes. */
+uint64_t table_flush_bytes_of(const struct memtable *memtable);
+
+/* These functions maintain the file that makes the next process compare the table with the disk
+ * (table_unchecked.c). table_set_unchecked() returns false if it cannot create the file.
+ * table_clear_unchecked() keeps the file while table_needs_disk_check(). */
+void table_load_unchecked(struct table *table);
+bool table_set_unchecked(struct table *table);
+void table_clear_unchecked(struct table *table);
 
 /* Translates an error of LMDB, and describes it in *fault. */
 enum tl_err table_fail(const struct table *table, int rc, const char *call, struct tl_fault *fault);

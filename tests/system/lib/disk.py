@@ -53,8 +53,8 @@ def enter():
 
 
 class Disk:
-    def __init__(self, image, mount):
-        self.image, self.mount_point, self.is_mounted = image, mount, False
+    def __init__(self, image, mount, size=IMAGE_BYTES):
+        self.image, self.mount_point, self.is_mounted, self.size = image, mount, False, size
         # Locked mappings that keep the intact copy of each damaged file in the page cache.
         self.pinned = {}
         os.makedirs(mount, exist_ok=True)
@@ -63,7 +63,7 @@ class Disk:
     def format(self):
         """Creates and mounts an empty file system."""
         with open(self.image, "wb") as f:
-            f.truncate(IMAGE_BYTES)
+            f.truncate(self.size)
         options = ["-J", "size=8", "-E", "nodiscard,lazy_itable_init=1"]
         run("mkfs.ext4", "-q", "-F", *options, self.image)
         self.mount()
@@ -125,15 +125,16 @@ class Disk:
 
 
 class Image:
-    """A separate ext4 file system on a loop device, whose free space a test can control."""
+    """A separate file system on a loop device, whose free space a test can control."""
 
-    def __init__(self, base, number, size, mount=True):
+    def __init__(self, base, number, size, mount=True, file_system="ext4"):
         self.file = os.path.join(base, f"image{number}")
         self.dir = os.path.join(base, f"disk{number}")
         self.ballast = os.path.join(self.dir, "ballast")
         with open(self.file, "wb") as f:
             f.truncate(size)
-        subprocess.run(["mkfs.ext4", "-q", "-F", "-m", "0", self.file], check=True)
+        options = ["-F", "-m", "0"] if file_system == "ext4" else []
+        subprocess.run([f"mkfs.{file_system}", "-q", *options, self.file], check=True)
         os.mkdir(self.dir)
         if mount:
             subprocess.run(["mount", "-o", "loop", self.file, self.dir], check=True)

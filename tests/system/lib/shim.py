@@ -26,8 +26,10 @@ FIELDS = (
     "unflushed_meta",
     "skip_meta_flush",
     "fail_meta_flush",
+    "fail_gap",
+    "gap_end",
 )
-LOSE_AND_KILL = 2  # a value of `lose` and `lose_record`
+LOSE_AND_KILL = 2  # a value of `lose`, `lose_record` and `fail_gap`
 ALLOW_PRELOAD = {"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
 
 
@@ -70,8 +72,7 @@ def failing_splits():
 
 
 def slow_pages(page_us=500):
-    """Returns the environment of a node with small memtables and slow flushes in place. Under load
-    it chooses to rebuild its tables."""
+    """Returns the environment of a node with small memtables and slow flushes."""
     return {
         "LD_PRELOAD": program("tests/system/sync_shim.so"),
         "TL_SHIM_PAGE_US": str(page_us),

@@ -23,12 +23,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lib import bench
 from lib.cluster import ROOT, Cluster, program, wait_for
 from lib.load import Load
 from lib.server_process import EXIT_DIR, KILLED
 from lib.shards import TABLETS, TABLET_REPLICAS, replicas
-from lib.shim import failing_splits, slow_pages
+from lib.shim import failing_splits
 
 pytestmark = [pytest.mark.tier(4), pytest.mark.timing("default"), pytest.mark.slow]
 
@@ -512,17 +511,6 @@ class TestWithoutShards:
         for points in AT_CHANGES:
             with run.expecting(*points):
                 joiner = die_changing(run, joiner, points)
-
-
-def test_an_optional_rebuild_survives_crashes(seed):
-    with Cluster(3) as cluster, under_load(cluster, seed) as run:
-        for node, point in zip(cluster.nodes, AT_REBUILDS[0]):
-            node.kill(signal.SIGTERM)
-            run.arm(node, "rebuilder", point, slow_pages(page_us=2000))
-        cluster.wait_ready()
-        with bench.Load(cluster.nodes, rows=500, rate=200, value_bytes=50_000):
-            wait_for(run.restart_dead, 60, "a death in each node's rebuild")
-        run.settle()
 
 
 class TestWithShards:

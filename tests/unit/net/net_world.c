@@ -168,9 +168,10 @@ const char *table_dir(const struct table *table)
     return "table";
 }
 
-enum tl_err table_flush(struct table *table, const struct memtable *memtable,
+enum tl_err table_sweep(struct table *table, const struct memtable *memtable, struct sweep *sweep,
                         struct tl_fault *out_fault)
 {
+    (void)sweep;
     (void)table;
     (void)memtable;
     return stores_use(0, out_fault);
