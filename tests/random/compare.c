@@ -127,7 +127,7 @@ static bool on_counted_row(void *context, struct bytes key, struct bytes row)
     return true;
 }
 
-static void on_skipped(void *context, uint32_t rows_count)
+static void on_skipped(void *context, uint64_t rows_count)
 {
     *(uint64_t *)context += rows_count;
 }
@@ -159,7 +159,7 @@ static void compare_count(const struct replica *replica, struct view_reader *rea
     uint64_t count = 0;
     for (bool is_last = false; !is_last;) {
         struct scan_page page = {.range = range,
-                                 .rows_max = any_size(10000),
+                                 .rows_max = one_in(2) ? UINT32_MAX : any_size(10000),
                                  .bytes_max = SIZE_MAX,
                                  .is_time_up = is_time_up};
         REQUIRE_OK(scan_run(reader, &page, &fault));

@@ -522,18 +522,20 @@ enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_
     return cursor_set(cursor, cursor->is_reverse ? at - 1 : at + 1, out_fault);
 }
 
-/* Skips at most three rows, so that the small ranges of a simulation take several runs. */
-enum tl_err table_cursor_skip(struct table_cursor *cursor, struct bytes *last, struct bytes end,
-                              uint64_t rows_max, uint32_t *out_count, struct tl_fault *out_fault)
+/* Counts at most three items, so that the small ranges of a simulation take several counts. */
+enum tl_err table_count(struct table_reader *reader, struct table_count *count,
+                        struct tl_fault *out_fault)
 {
-    enum tl_err err = TL_OK;
-    for (*out_count = 0; err == TL_OK && *out_count < TL_MIN(rows_max, 3u); ++*out_count) {
-        if (!cursor->is_found || cursor->env_key.data[0] != ENV_KEY_ROW) break;
-        struct bytes key = bytes_skip(cursor->env_key, 1);
-        if (!bytes_are_within(key, *last, end)) break;
-        *last = key;
-        err = table_cursor_next(cursor, out_fault);
+    struct table_cursor cursor;
+    count->items_count = 0;
+    enum tl_err err = table_cursor_open(&cursor, reader, count->after, false, out_fault);
+    while (err == TL_OK && cursor.is_found && bytes_compare(cursor.env_key, count->end) < 0) {
+        if (count->items_count == 3) return TL_OK;
+        count->items_count += !bytes_equal(cursor.env_key, count->after);
+        count->last = cursor.env_key;
+        err = table_cursor_next(&cursor, out_fault);
     }
+    count->last = bytes_make(NULL, 0);
     return err;
 }
 

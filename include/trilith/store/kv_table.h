@@ -39,7 +39,7 @@ TL_MUST_CHECK enum tl_err kv_table_walk(struct kv_table *table, struct bytes sta
  * kv_table_publish(). If an entry puts or deletes a key several times, the last write wins.
  *
  * replaced_bytes  length of the value that kv_table_get() returned, 0 if there was none; used to
- *                 estimate the cost of a flush. */
+ *                 estimate the cost of a flush, and to count rows (see memtable_put()). */
 uint8_t *kv_table_put(struct kv_table *table, raft_index index, struct bytes env_key,
                       size_t value_bytes, size_t replaced_bytes);
 void kv_table_delete(struct kv_table *table, raft_index index, struct bytes env_key);

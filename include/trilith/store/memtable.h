@@ -37,7 +37,10 @@ void memtable_destroy(struct memtable *memtable); /* accepts NULL */
  * NULL for a deletion, whose value_bytes is 0. A second put of the same key and index replaces the
  * first.
  *
- * replaced_bytes  length of the value that the version replaces; 0 if none or unknown. */
+ * replaced_bytes  length of the value that the version replaces; 0 if none or unknown.
+ *
+ * Counts rely on two rules for a key of ENV_KEY_ROW: it is deleted only if it exists, and the
+ * replaced_bytes of its put is 0 only if it does not. */
 uint8_t *memtable_put(struct memtable *memtable, raft_index index, struct bytes env_key,
                       size_t value_bytes, size_t replaced_bytes, bool is_deletion);
 

@@ -40,15 +40,15 @@ struct revision_scan {
      * not been checked, and the callback returns false if it is damaged. */
     bool (*on_row)(void *context, struct bytes key, struct bytes row);
     /* Optional callback that may replace several calls of on_row while has_no_rows is true, which
-     * makes a count much faster. Together these rows are one step, and they may have needed several
-     * reads of the disk. There must be no delimiter. The field may change between two slices. */
-    void (*on_skipped)(void *context, uint32_t rows_count);
+     * makes a count much faster. Each page of the table is then one step. There must be no delimiter. The field may change between two slices. */
+    void (*on_skipped)(void *context, uint64_t rows_count);
     /* Callback after each step, which returns true to end the slice. */
     bool (*is_time_up)(void *context);
     void *context;
     /* The scan sets these fields. */
     uint64_t applied;        /* the revision of the last slice's view */
     bool needs_events;       /* true once the scan cannot prove that its next key is unchanged */
+    bool walks_rows;         /* true once the scan has stopped using on_skipped */
     uint64_t searched_count; /* revisions after `revision` without an event of the single key */
     struct bytes last;     /* the last key scanned; empty before the first key and after the scan */
     bool is_last_folder;   /* true if `last` stands for all keys of a folder */

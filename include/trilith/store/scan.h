@@ -35,7 +35,8 @@ struct scan_page {
     bool has_no_values;     /* true if values are neither checked nor counted */
     size_t value_bytes_max; /* larger values are counted, but not checked or passed; 0: no limit */
     uint64_t lease_time_us; /* the lease clock, for the ttl_s of the rows */
-    /* Callback for each row, or NULL to count the rows only. */
+    /* Callback for each row, or NULL to count the rows only. A count needs the loop thread, and
+     * is much faster if rows_max is UINT32_MAX. */
     void (*on_row)(void *context, struct bytes key, const struct row_header *header,
                    struct bytes value);
     /* Callback every few steps, which returns true to end the page early; NULL for no time

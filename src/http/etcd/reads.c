@@ -230,10 +230,9 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
 }
 
 /* Counts rows that precede or follow the page. */
-static void on_skipped(void *context, uint32_t rows_count)
+static void on_skipped(void *context, uint64_t rows_count)
 {
     struct reads *reads = context;
-    reads->steps_count += rows_count - 1;
     if (reads->stage == READ_SUBTRACTING) {
         reads->known_count -= rows_count;
         return;

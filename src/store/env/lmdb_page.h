@@ -97,6 +97,18 @@ static inline bool page_has_nodes(const struct lmdb_tree *tree, const uint8_t *p
            lower <= tree->page_bytes;
 }
 
+/* Returns whether the nodes of a page begin after its free space. LMDB writes new nodes there. */
+static inline bool page_has_valid_bounds(const uint8_t *page)
+{
+    uint16_t lower = native_u16(page + PAGE_LOWER_AT);
+    uint16_t upper = native_u16(page + PAGE_UPPER_AT);
+    uint16_t first = UINT16_MAX;
+    for (uint32_t i = 0; i < page_nodes_count(page); i++) {
+        first = TL_MIN(first, native_u16(page + PAGE_HEADER_BYTES + 2 * (size_t)i));
+    }
+    return lower % 2 == 0 && lower <= upper && upper == first;
+}
+
 /* Returns a branch page or leaf, or NULL if the page is not valid or has no nodes. */
 static inline const uint8_t *page_at(const struct lmdb_tree *tree, uint64_t number)
 {

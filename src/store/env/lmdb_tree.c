@@ -1,4 +1,4 @@
-/* lmdb_tree.c - reads the branch and leaf pages of LMDB to request pages in advance. */
+/* lmdb_tree.c - reads the branch and leaf pages of LMDB to request pages and count items. */
 
 #include "lmdb_tree.h"
 
@@ -18,6 +18,7 @@
 #define CURSOR_DEPTH_MAX 32u            /* the deepest tree that LMDB can read */
 #define LEAVES_BEFORE_READ_AHEAD 4u
 #define LEAVES_AHEAD_MAX 512u
+#define HEADERS_AHEAD 8u /* the distance in leaves at which a count loads the CPU cache */
 #define VALUES_AHEAD_BYTES_MIN (64u * 1024u)
 #define VALUES_AHEAD_BYTES_MAX (4u * 1024u * 1024u)
 /* The limit of the values and following leaves that one call of lmdb_tree_prefetch() requests. */
@@ -240,6 +241,73 @@ static void add_leaves(struct run *run, struct lmdb_path *path, const struct lmd
         if (number == PAGE_NONE) return;
         run_add(run, tree, number, 1);
     }
+}
+
+/* ---- counts ---- */
+
+/* Sets the path to a key of the map. Returns false if the lookup does not end at that address. */
+static bool path_find_item(struct lmdb_path *path, const struct lmdb_tree *tree, struct bytes key)
+{
+    path_find(path, tree, key);
+    if (path->depth == 0) return false;
+    const uint8_t *leaf = path->pages[path->depth - 1];
+    uint32_t index = path->indexes[path->depth - 1];
+    return page_is_leaf(leaf) && index < page_nodes_count(leaf) &&
+           page_node_at(tree, leaf, index).key.data == key.data;
+}
+
+bool lmdb_tree_has(const struct lmdb_tree *tree, struct bytes key)
+{
+    struct lmdb_path path;
+    return path_find_item(&path, tree, key);
+}
+
+/* Loads the header of a later leaf into the CPU cache, because the processor does not predict it.
+ * The path has a branch page. */
+static void load_header_ahead(const struct lmdb_path *path, const struct lmdb_tree *tree)
+{
+    const uint8_t *branch = path->pages[path->depth - 2];
+    uint32_t index = path->indexes[path->depth - 2] + HEADERS_AHEAD;
+    if (index >= page_nodes_count(branch)) return;
+    uint64_t number = page_child_at(tree, branch, index);
+    if (number < tree->pages_count) __builtin_prefetch(tree->map + number * tree->page_bytes);
+}
+
+/* Returns the index of the first key from `index` on that is too long, or `end` if that is less. */
+static uint32_t find_long_key(const struct lmdb_tree *tree, const uint8_t *leaf, uint32_t index,
+                              uint32_t end, size_t key_bytes_max)
+{
+    if (key_bytes_max == 0) return end;
+    while (index < end && page_node_at(tree, leaf, index).key.count <= key_bytes_max) index++;
+    return index;
+}
+
+uint64_t lmdb_tree_count(const struct lmdb_tree *tree, const struct lmdb_count *count,
+                         struct bytes *out_last)
+{
+    struct lmdb_path path, last;
+    if (!path_find_item(&path, tree, count->first) || !path_find_item(&last, tree, count->last))
+        return 0;
+    const uint8_t *leaf = path.pages[path.depth - 1], *counted_leaf = NULL;
+    uint32_t index = path.indexes[path.depth - 1], counted_index = 0;
+    uint64_t items_count = 0;
+
+    while (leaf != NULL && page_is_leaf(leaf) && page_has_valid_bounds(leaf)) {
+        bool is_last = leaf == last.pages[last.depth - 1];
+        uint32_t end = is_last ? last.indexes[last.depth - 1] + 1 : page_nodes_count(leaf);
+        uint32_t reached = find_long_key(tree, leaf, index, end, count->key_bytes_max);
+        if (reached <= index) break;
+        items_count += reached - index;
+        counted_leaf = leaf;
+        counted_index = reached - 1;
+        if (is_last || reached < end || count->is_time_up(count->context)) break;
+
+        leaf = page_at(tree, path_next_leaf(&path, tree, false, bytes_make(NULL, 0)));
+        index = 0;
+        if (leaf != NULL) load_header_ahead(&path, tree);
+    }
+    if (counted_leaf != NULL) *out_last = page_node_at(tree, counted_leaf, counted_index).key;
+    return items_count;
 }
 
 /* ---- searches ---- */

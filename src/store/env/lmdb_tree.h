@@ -1,10 +1,11 @@
-/* lmdb_tree.h - asks the kernel for the pages of an LMDB tree before LMDB reads them.
+/* lmdb_tree.h - follows the branch pages of an LMDB tree, to request or count its leaves.
  *
  * Role:       LMDB reads through page faults, one page at a time. These functions read the branch
  *             pages themselves to learn which pages will be needed, and request many of them at
- *             once (MADV_WILLNEED), so that the disk reads them in parallel.
+ *             once (MADV_WILLNEED), so that the disk reads them in parallel. A count reads only
+ *             the header of each leaf.
  * Thread:     any. The caller has a transaction that keeps the tree's pages from being reused.
- * Errors:     none. No result depends on these functions; they stop at a page that is not valid.
+ * Errors:     none. These functions stop at a page that is not valid.
  */
 
 #ifndef TL_STORE_LMDB_TREE_H
@@ -63,6 +64,24 @@ struct lmdb_search {
 /* Requests the pages of all searches, one level of the trees at a time. Waits for the leaf of each
  * key, but not for neighbouring leaves or for large values. */
 void lmdb_tree_prefetch(struct lmdb_search *searches, uint32_t count);
+
+/* Returns whether a lookup in the tree finds a key of the map at its own address. */
+bool lmdb_tree_has(const struct lmdb_tree *tree, struct bytes key);
+
+/* A count of the items from `first` to `last`, which are keys in the map. */
+struct lmdb_count {
+    struct bytes first;
+    struct bytes last;
+    size_t key_bytes_max;              /* 0 for no limit, which saves reading the nodes */
+    bool (*is_time_up)(void *context); /* called before each leaf after the first */
+    void *context;
+};
+
+/* Counts items without checking them. Stops early when the time is up, and before a longer key or a
+ * malformed page. Returns the number, and unless that is 0 sets *out_last to the last counted
+ * key. */
+uint64_t lmdb_tree_count(const struct lmdb_tree *tree, const struct lmdb_count *count,
+                         struct bytes *out_last);
 
 /* The state of the read-ahead of one cursor. It begins as a zeroed struct with `tree`, `is_reverse`
  * and `value_bytes_max` set. */

@@ -192,18 +192,6 @@ static const char *pages_defect(const struct lmdb_walk *walk, uint64_t first, ui
     return is_read ? NULL : "a page cannot be read";
 }
 
-/* Returns whether the nodes of a page begin after its free space. LMDB writes new nodes there. */
-static bool has_valid_bounds(const uint8_t *page)
-{
-    uint16_t lower = native_u16(page + PAGE_LOWER_AT);
-    uint16_t upper = native_u16(page + PAGE_UPPER_AT);
-    uint16_t first = UINT16_MAX;
-    for (uint32_t i = 0; i < page_nodes_count(page); i++) {
-        first = TL_MIN(first, native_u16(page + PAGE_HEADER_BYTES + 2 * (size_t)i));
-    }
-    return lower % 2 == 0 && lower <= upper && upper == first;
-}
-
 /* Returns whether a page has its own number. One flipped bit is a defect, but the page is read. */
 static bool has_number(struct lmdb_walk *walk, const uint8_t *page, uint64_t number)
 {
@@ -222,7 +210,7 @@ static const char *enter_page(struct lmdb_walk *walk, uint64_t number)
     if (!page_has_nodes(&walk->tree, page) || !has_number(walk, page, number))
         return "the header of a page is malformed";
     if (path->depth == LMDB_TREE_DEPTH_MAX) return "the tree is too deep";
-    if (!has_valid_bounds(page)) walk->pending_defect = "the bounds of a page are wrong";
+    if (!page_has_valid_bounds(page)) walk->pending_defect = "the bounds of a page are wrong";
     lmdb_pages_add(walk->seen, number);
     path->pages[path->depth] = page;
     path->indexes[path->depth++] = 0;

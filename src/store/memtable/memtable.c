@@ -11,6 +11,9 @@
  * A reader at log index R skips versions above R. So a version may be linked before its value is
  * filled in, because its index is above every reader's R until the entry is published.
  *
+ * For counts, each node knows how it changes the number of rows. One node in 64 is an *anchor*, and
+ * has the sum of these changes up to the next anchor. Only the writer's thread reads them.
+ *
  * Invariants:
  * (1) first <= published <= put_index; published equals put_index when the memtable is frozen and
  *     between two entries
@@ -21,6 +24,7 @@
  * (4) a node has between 1 and HEIGHT_MAX levels, at most as many as the list
  * (5) every node is in the index, unless the SLOTS_TRIED_MAX slots where it may be were all taken
  * (6) the estimates of pages are sums over newest versions, so they do not become negative
+ * (7) the sum of an anchor covers the anchor and the nodes before the next anchor
  */
 
 #include "memtable_internal.h"
@@ -33,7 +37,8 @@
 #include "trilith/base/hash.h"
 #include "trilith/base/prng.h"
 
-#define HEIGHT_MAX 12u /* enough for 4^12 nodes, as a quarter of each level reach the next */
+#define HEIGHT_MAX 12u  /* enough for 4^12 nodes, as a quarter of each level reach the next */
+#define ANCHOR_LEVEL 3u /* the nodes on this level are the anchors */
 
 /* Page layout of LMDB 0.9 with pages of 4 KiB. A page holds at least two nodes, and a larger node
  * moves its value to overflow pages (mdb.c, me_nodemax). A leaf that was split is half full. */
@@ -57,8 +62,15 @@ struct node {
     uint32_t replaced_bytes;
     uint16_t key_bytes;
     uint8_t height;
+    /* True if the key is that of a row that this memtable has created or deleted. Only then do the
+     * other two fields tell whether the row existed before the memtable, and whether it exists. */
+    bool has_changed : 1;
+    bool has_existed : 1;
+    bool exists : 1;
     _Atomic(struct node *) next[]; /* `height` links, followed by the key */
 };
+
+_Static_assert(sizeof(struct row_changes) % _Alignof(struct node) == 0, "an anchor is aligned");
 
 /* The limit of probes, so that colliding keys cost no more than a list search. */
 #define SLOTS_TRIED_MAX 16u
@@ -137,6 +149,30 @@ static size_t node_bytes(uint32_t height, size_t key_bytes)
     TL_ASSERT(height >= 1);          /* invariant 4 */
     TL_ASSERT(height <= HEIGHT_MAX); /* invariant 4 */
     return sizeof(struct node) + height * sizeof(_Atomic(struct node *)) + key_bytes;
+}
+
+static bool is_anchor(const struct node *node)
+{
+    return node->height > ANCHOR_LEVEL;
+}
+
+/* Returns the sum of an anchor, which is stored directly before the node. The head has none. */
+static struct row_changes *sum_of(struct node *anchor)
+{
+    TL_ASSERT_SLOW(is_anchor(anchor) && anchor->key_bytes > 0);
+    return (struct row_changes *)anchor - 1;
+}
+
+static struct row_changes changes_of(const struct node *node)
+{
+    return (struct row_changes){.rows_added = node->exists - node->has_existed,
+                                .keys_count = node->has_changed};
+}
+
+static void changes_add(struct row_changes *sum, struct row_changes changes)
+{
+    sum->rows_added += changes.rows_added;
+    sum->keys_count += changes.keys_count;
 }
 
 /* ---- Life cycle ---------------------------------------------------------------------------- */
@@ -349,6 +385,41 @@ static struct version *version_create(struct memtable *memtable, raft_index inde
     return version;
 }
 
+/* Records that the node's row is created or deleted. `anchor` is the head, or the last anchor that
+ * is not after the node. */
+static void count_change(const struct memtable *memtable, struct node *anchor, struct node *node,
+                         bool is_deletion)
+{
+    const struct row_changes change = {.rows_added = is_deletion ? -1 : 1,
+                                       .keys_count = !node->has_changed};
+    if (anchor != memtable->head) changes_add(sum_of(anchor), change);
+    if (!node->has_changed) node->has_existed = is_deletion;
+    node->exists = !is_deletion;
+    node->has_changed = true;
+}
+
+/* Returns the head, or the last anchor that is not after the node. */
+static struct node *find_anchor(const struct memtable *memtable, struct node *node)
+{
+    if (is_anchor(node)) return node;
+    struct node *finger[HEIGHT_MAX] = {[ANCHOR_LEVEL] = memtable->head};
+    (void)search(memtable, node_key(node), finger); /* only the finger is needed */
+    return finger[ANCHOR_LEVEL];
+}
+
+/* Moves the changes of the nodes after a new anchor into its sum, from that of the anchor before. */
+static void split_sum(const struct memtable *memtable, struct node *before, struct node *anchor)
+{
+    struct row_changes moved = {.rows_added = 0};
+    const struct node *node = node_next(anchor, 0);
+    for (; node != NULL && !is_anchor(node); node = node_next(node, 0))
+        changes_add(&moved, changes_of(node));
+    *sum_of(anchor) = moved;
+    if (before == memtable->head) return;
+    sum_of(before)->rows_added -= moved.rows_added;
+    sum_of(before)->keys_count -= moved.keys_count;
+}
+
 /* Adds the version at the front of the node's chain, or replaces the version of the same entry. The
  * replaced version is not published yet, and a reader that has reached it still finds the older
  * versions. */
@@ -357,6 +428,8 @@ static void add_version(struct memtable *memtable, struct node *node, struct ver
     const struct version *newest = atomic_load_explicit(&node->newest, memory_order_relaxed);
     TL_ASSERT(newest->index <= version->index); /* invariant 2 */
     version->older = newest->index == version->index ? newest->older : newest;
+    if (version->is_deletion != newest->is_deletion && node_key(node).data[0] == ENV_KEY_ROW)
+        count_change(memtable, find_anchor(memtable, node), node, version->is_deletion);
     count_pages(memtable, node, newest, -1);
     count_pages(memtable, node, version, 1);
     atomic_store_explicit(&node->newest, version, memory_order_release);
@@ -418,15 +491,19 @@ static void add_node(struct memtable *memtable, struct bytes key, struct version
         atomic_store_explicit(&memtable->height, height, memory_order_relaxed);
     }
 
-    struct node *node = arena_alloc(&memtable->nodes, node_bytes(height, key.count));
+    size_t sum_bytes = height > ANCHOR_LEVEL ? sizeof(struct row_changes) : 0;
+    uint8_t *memory = arena_alloc(&memtable->nodes, sum_bytes + node_bytes(height, key.count));
+    struct node *node = (void *)(memory + sum_bytes);
     atomic_init(&node->newest, version);
     node->replaced_bytes = (uint32_t)replaced_bytes;
     node->key_bytes = (uint16_t)key.count;
     node->height = (uint8_t)height;
+    node->has_changed = node->has_existed = node->exists = false;
     memcpy(node->next + height, key.data, key.count);
     for (uint32_t level = 0; level < height; level++) {
         atomic_init(&node->next[level], node_next(memtable->finger[level], level));
     }
+    if (is_anchor(node)) split_sum(memtable, memtable->finger[ANCHOR_LEVEL], node);
     for (uint32_t level = 0; level < height; level++) {
         atomic_store_explicit(&memtable->finger[level]->next[level], node, memory_order_release);
         memtable->finger[level] = node;
@@ -435,6 +512,8 @@ static void add_node(struct memtable *memtable, struct bytes key, struct version
     memtable->keys_count++;
     TL_ASSERT(memtable->keys_count > 0); /* no overflow */
     count_pages(memtable, node, version, 1);
+    if (key.data[0] == ENV_KEY_ROW && (version->is_deletion || replaced_bytes == 0))
+        count_change(memtable, memtable->finger[ANCHOR_LEVEL], node, version->is_deletion);
 }
 
 uint8_t *memtable_put(struct memtable *memtable, raft_index index, struct bytes env_key,
@@ -563,6 +642,21 @@ void memtable_walk(const struct memtable *memtable, struct bytes start, raft_ind
     while (is_found && on_item(context, cursor.env_key, &cursor.version)) {
         is_found = memtable_cursor_next(&cursor);
     }
+}
+
+bool memtable_add_row_changes(const struct memtable *memtable, struct bytes after, struct bytes end,
+                              raft_index at, struct row_changes *sum)
+{
+    if (memtable->put_index > at) return false;
+    struct node *node = search(memtable, after, NULL);
+    if (key_is(node, after)) node = node_next(node, 0);
+    while (node != NULL && bytes_compare(node_key(node), end) < 0) {
+        struct node *next = is_anchor(node) ? node_next(node, ANCHOR_LEVEL) : NULL;
+        bool covers_sum = next != NULL && bytes_compare(node_key(next), end) <= 0;
+        changes_add(sum, covers_sum ? *sum_of(node) : changes_of(node)); /* invariant 7 */
+        node = covers_sum ? next : node_next(node, 0);
+    }
+    return true;
 }
 
 /* ---- Queries ------------------------------------------------------------------------------- */

@@ -1,6 +1,7 @@
-/* memtable_internal.h - references and cursors of memtables, for views and scans.
+/* memtable_internal.h - references, cursors and counts of memtables, for views and scans.
  *
- * Thread:     the reference count: the loop thread. Cursors: as memtable_find().
+ * Thread:     the reference count and the changes of rows: the loop thread.
+ *             Cursors: as memtable_find().
  */
 
 #ifndef TL_STORE_MEMTABLE_INTERNAL_H
@@ -32,5 +33,17 @@ bool memtable_cursor_seek(struct memtable_cursor *cursor, const struct memtable 
 
 /* Moves to the next key in the cursor's direction. Returns false if there is none. */
 bool memtable_cursor_next(struct memtable_cursor *cursor);
+
+/* The rows that have been created or deleted in a range of keys. */
+struct row_changes {
+    int32_t rows_added;  /* the created rows, less the deleted rows */
+    uint32_t keys_count; /* the keys that have been created or deleted at least once */
+};
+
+/* Adds the memtable's changes of the env keys between `after` and `end`, both exclusive, to *sum.
+ * Reads about one key in 64. Returns false if the memtable has versions above `at`. */
+TL_MUST_CHECK bool memtable_add_row_changes(const struct memtable *memtable, struct bytes after,
+                                            struct bytes end, raft_index at,
+                                            struct row_changes *sum);
 
 #endif

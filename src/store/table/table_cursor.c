@@ -1,4 +1,4 @@
-/* table_cursor.c - walks the env keys of a table in their order.
+/* table_cursor.c - walks the env keys of a table in their order, and counts them.
  *
  * At a stub (key_segments.h) the cursor descends to the stub's children, which are elsewhere in the
  * table. After the last child it returns to the stub, and continues from there. Each of these jumps
@@ -9,10 +9,6 @@
  */
 
 #include "table_lmdb.h"
-
-/* The size of the rows after which a skip ends, so that its caller can check the time. Each of
- * these pages may have to be read from the disk. */
-#define SKIP_BYTES_MAX (8u * SMALLEST_PAGE_BYTES)
 
 /* An item of LMDB. The key is empty beyond the ends of the table. */
 struct stored {
@@ -245,37 +241,6 @@ enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_
     return err != TL_OK ? err : settle(cursor, &item, out_fault);
 }
 
-/* Returns whether an item whose key has been checked is a row that table_cursor_skip() may pass. A
- * damaged key length shifts a row, so that its key checksum may read as 0, which means "none". Only
- * the check of the header reveals that. */
-static bool is_skippable(const struct stored *item, struct bytes last, struct bytes end)
-{
-    struct bytes env_key = bytes_of_val(&item->key);
-    if (env_key.count == 0 || env_key.data[0] != ENV_KEY_ROW || env_key_is_segmented(env_key))
-        return false;
-    struct bytes key = bytes_skip(env_key, 1);
-    return row_has_key_checksum(bytes_of_val(&item->value)) && bytes_compare(last, key) < 0 &&
-           (end.count == 0 || bytes_compare(key, end) < 0);
-}
-
-enum tl_err table_cursor_skip(struct table_cursor *cursor, struct bytes *last, struct bytes end,
-                              uint64_t rows_max, uint32_t *out_count, struct tl_fault *out_fault)
-{
-    TL_ASSERT(cursor->is_found && !cursor->is_reverse);
-    struct stored item = {.key = val_of(cursor->env_key), .value = val_of(cursor->value)};
-    *out_count = 0;
-    for (size_t bytes = 0;
-         *out_count < rows_max && bytes < SKIP_BYTES_MAX && is_skippable(&item, *last, end);
-         ++*out_count) {
-        bytes += TL_MIN(item.key.mv_size + item.value.mv_size, SMALLEST_PAGE_BYTES);
-        cursor->env_key = bytes_of_val(&item.key);
-        *last = bytes_skip(cursor->env_key, 1);
-        enum tl_err err = move(cursor, MDB_NEXT, &item, out_fault);
-        if (err != TL_OK) return err;
-    }
-    return *out_count > 0 ? settle(cursor, &item, out_fault) : TL_OK;
-}
-
 enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor, struct tl_fault *out_fault)
 {
     TL_ASSERT(cursor->is_found);
@@ -301,4 +266,78 @@ void table_cursor_close(struct table_cursor *cursor)
     TL_ASSERT(cursor->cursor != NULL); /* the cursor must not be closed twice */
     mdb_cursor_close(cursor->cursor);
     cursor->cursor = NULL;
+}
+
+/* ---- counts ---- */
+
+/* Counts the items from that of one cursor to that of another by their leaves, as far as that is
+ * possible. The first item has been counted already. Moves the LMDB cursor of `last`. */
+static enum tl_err count_leaves(const struct table_cursor *first, struct table_cursor *last,
+                                struct table_count *count, struct tl_fault *fault)
+{
+    /* Each commit rewrites the state row, so only the transaction's own tree has its address. */
+    static const uint8_t state_kind = ENV_KEY_META;
+    const struct lmdb_tree *tree = &first->reader->tree;
+    struct stored state = {.key = val_of(bytes_make(&state_kind, 1))};
+    enum tl_err err = move(last, MDB_SET_KEY, &state, fault);
+    if (err != TL_OK || !lmdb_tree_has(tree, bytes_of_val(&state.key))) return err;
+
+    /* A stub stands for any number of keys. Children precede all other items, so the lowest item
+     * tells whether the leaves must be searched for stubs. */
+    struct stored lowest = {.key.mv_size = 0};
+    err = move(last, MDB_FIRST, &lowest, fault);
+    if (err != TL_OK) return err;
+    const struct lmdb_count leaves = {
+        .first = first->env_key,
+        .last = last->depth > 0 ? last->stubs[0] : last->env_key,
+        .key_bytes_max = stored_key_is_child(bytes_of_val(&lowest.key)) ? SEGMENT_FIRST_BYTES : 0,
+        .is_time_up = count->is_time_up,
+        .context = count->context,
+    };
+    uint64_t items_count = lmdb_tree_count(tree, &leaves, &count->last);
+    count->items_count = TL_MAX(items_count, count->items_count);
+    if (count->last.data == last->env_key.data) {
+        count->last = bytes_make(NULL, 0);
+        return TL_OK;
+    }
+
+    /* The caller continues after the last key, so that key must be intact. */
+    struct bytes value;
+    err = bytes_are_within(count->last, first->env_key, last->env_key)
+              ? table_get(first->reader, count->last, &value, fault)
+              : TL_ERR_NOT_FOUND;
+    return err == TL_ERR_NOT_FOUND ? corrupt(first, "a key is out of place", fault) : err;
+}
+
+/* Counts the items from that of the cursor on, which is within the range. */
+static enum tl_err count_from(const struct table_cursor *first, struct table_count *count,
+                              struct tl_fault *fault)
+{
+    count->items_count = 1;
+    count->last = first->env_key;
+    if (first->depth > 0) return TL_OK;
+
+    struct table_cursor last;
+    enum tl_err err = table_cursor_open(&last, first->reader, count->end, true, fault);
+    if (err != TL_OK) return err;
+    err = last.is_found ? count_leaves(first, &last, count, fault)
+                        : corrupt(first, "a key is out of place", fault);
+    table_cursor_close(&last);
+    return err;
+}
+
+enum tl_err table_count(struct table_reader *reader, struct table_count *count,
+                        struct tl_fault *out_fault)
+{
+    count->items_count = 0;
+    count->last = bytes_make(NULL, 0);
+    struct table_cursor first;
+    enum tl_err err = table_cursor_open(&first, reader, count->after, false, out_fault);
+    if (err != TL_OK) return err;
+    if (first.is_found && bytes_equal(first.env_key, count->after))
+        err = table_cursor_next(&first, out_fault);
+    if (err == TL_OK && first.is_found && bytes_compare(first.env_key, count->end) < 0)
+        err = count_from(&first, count, out_fault);
+    table_cursor_close(&first);
+    return err;
 }

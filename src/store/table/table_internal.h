@@ -93,18 +93,27 @@ TL_MUST_CHECK enum tl_err table_cursor_open(struct table_cursor *cursor,
 /* Moves to the next key in the cursor's direction. */
 TL_MUST_CHECK enum tl_err table_cursor_next(struct table_cursor *cursor,
                                             struct tl_fault *out_fault);
-/* Counts rows and moves a forward cursor past them, which is much faster than table_cursor_next().
- * It checks their keys, but not their headers. It passes at most rows_max rows of a few pages, and
- * stops at any item that is not an ordinary row with a short key between *last and `end`. Both are
- * user keys, and an empty `end` is no bound. Afterwards *last is the key of the last counted
- * row. */
-TL_MUST_CHECK enum tl_err table_cursor_skip(struct table_cursor *cursor, struct bytes *last,
-                                            struct bytes end, uint64_t rows_max,
-                                            uint32_t *out_count, struct tl_fault *out_fault);
 /* Checks that a lookup from the root finds the item at the cursor. A cursor that moves never
  * compares the keys of branch pages, so it does not detect damage in them. */
 TL_MUST_CHECK enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor,
                                                     struct tl_fault *out_fault);
 void table_cursor_close(struct table_cursor *cursor);
+
+/* A count of the items between two env keys, which are both exclusive. */
+struct table_count {
+    struct bytes after;
+    struct bytes end;
+    bool (*is_time_up)(void *context); /* called between two pages */
+    void *context;
+    /* The results. */
+    uint64_t items_count;
+    struct bytes
+        last; /* the last counted key if the count has stopped early, and otherwise empty */
+};
+
+/* Counts items by the headers of their pages, and checks only the first and the last item. Stops
+ * early when the time is up and at a long key, but only after it has counted an item. */
+TL_MUST_CHECK enum tl_err table_count(struct table_reader *reader, struct table_count *count,
+                                      struct tl_fault *out_fault);
 
 #endif

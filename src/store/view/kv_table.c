@@ -96,7 +96,7 @@ enum tl_err kv_table_walk(struct kv_table *table, struct bytes start, view_on_it
                           void *context)
 {
     TL_ASSERT(table->is_begun); /* invariant 1 */
-    return view_walk_at(views_current(table->views), table->reader, UINT64_MAX, start, false, NULL,
+    return view_walk_at(views_current(table->views), table->reader, UINT64_MAX, start, false,
                         on_item, context, &table->fault);
 }
 

@@ -7,8 +7,9 @@
  * of the view are those of its revision. The proof ends at a deleted key, or at a row that existed
  * at the scan's revision and was replaced.
  *
- * A count skips the rows of the table between two changes. Without the events it does so only if
- * the table is not newer than the scan, because it would have to read when each row was created.
+ * A count alternates between a short walk and view_count(), from whose result it undoes the
+ * creations and deletions since its revision. It reads these events in the order of the history.
+ * If they are missing, or so many that the rows are cheaper, the scan walks its remaining rows.
  *
  * A scan of a single key reads no events if the key's row is old enough, and otherwise stops at the
  * key's first event. It does not use the index, because many writes ask for their previous row.
@@ -19,17 +20,21 @@
 #include "trilith/wire/fetch.h"
 #include "view_internal.h"
 
+/* The limits of the events that a count undoes at once: for each counted row, and in total. */
+#define UNDONE_PER_ROW_MAX 2u
+#define UNDONE_MAX 32768u
+
 struct slice {
     struct revision_scan *scan;
     struct history_cursor since; /* the position of the scan's revision, if is_indexed */
     bool is_indexed;
-    struct event change; /* the key is empty if no change is left */
-    struct view_skip skip;
-    bool may_skip; /* true if each row of the table without a change is a key of the scan */
+    struct event change;    /* the key is empty if no change is left */
+    struct history *events; /* the history of all events, or NULL */
+    uint32_t walked_count;  /* the keys that a count has walked since the last seek */
     uint64_t steps_count;
     bool is_cut;
     bool is_damaged;
-    bool needs_seek; /* true if the walk has stopped at a folder */
+    bool needs_seek; /* true if the walk has stopped at a folder, or after a count */
     bool lacks_row;  /* true if the history in use does not have the row of the next key */
 };
 
@@ -225,21 +230,65 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     if (!is_ahead(scan, key) || !pass_changes(slice, key)) return false;
     if (!bytes_equal(key, scan->last) && !pass_present(slice, key, row)) return false;
 
-    slice->skip.rows_max = slice->may_skip && scan->has_no_rows ? UINT64_MAX : 0;
-    slice->skip.end = slice->change.key.count > 0 ? slice->change.key : scan->end;
-    return true;
+    bool may_count = scan->has_no_rows && scan->on_skipped != NULL && !scan->is_reverse;
+    return !may_count || scan->walks_rows || ++slice->walked_count < VIEW_KEYS_BEFORE_COUNT;
 }
 
-static bool on_skipped(void *context, struct bytes last, uint32_t rows_count)
+/* ---- counts ---- */
+
+static bool end_counted_page(void *context)
 {
     struct slice *slice = context;
-    struct revision_scan *scan = slice->scan;
-    scan->on_skipped(scan->context, rows_count);
-    scan->last = last;
-    slice->steps_count += rows_count - 1;
     slice->is_cut = end_step(slice);
-    return !slice->is_cut;
+    return slice->is_cut;
 }
+
+/* Turns a count of the view into that of the scan's revision. Returns false if the events are
+ * missing or too many. */
+static bool undo_events(struct slice *slice, struct view_count *count)
+{
+    const struct revision_scan *scan = slice->scan;
+    uint64_t events_max =
+        TL_MIN(UNDONE_PER_ROW_MAX * (count->rows_count + VIEW_KEYS_BEFORE_COUNT), UNDONE_MAX);
+    if (!has_changes(scan, slice->events) || scan->applied - scan->revision > events_max)
+        return false;
+
+    int64_t rows_count = (int64_t)count->rows_count;
+    struct history_cursor cursor = seek_changes(scan, slice->events);
+    for (struct event event; history_next(&cursor, &event) && event.revision <= scan->applied;) {
+        if (events_max-- == 0) return false;
+        slice->steps_count++;
+        bool has_existed = event.previous.count > 0 || event.is_previous_dropped;
+        if (has_existed == (event.row.count > 0) || !is_ahead(scan, event.key)) continue;
+        if (count->last.count == 0 || bytes_compare(event.key, count->last) <= 0)
+            rows_count += has_existed ? 1 : -1;
+    }
+    count->rows_count = (uint64_t)rows_count;
+    return rows_count >= 0;
+}
+
+/* Counts the rows after scan->last. Sets needs_seek unless that has ended the scan. */
+static enum tl_err count_rest(struct slice *slice, struct view_reader *reader,
+                              struct tl_fault *out_fault)
+{
+    struct revision_scan *scan = slice->scan;
+    struct view_count count = {
+        .after = scan->last, .end = scan->end, .is_time_up = end_counted_page, .context = slice};
+    enum tl_err err = view_count(reader, &count, out_fault);
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND) return err;
+
+    bool has_changed = count.has_changed || view_reader_table_revision(reader) > scan->revision;
+    bool needs_undo = has_changed && scan->revision < scan->applied;
+    scan->walks_rows = err != TL_OK || (needs_undo && !undo_events(slice, &count));
+    slice->needs_seek = scan->walks_rows || count.last.count > 0;
+    if (scan->walks_rows) return TL_OK;
+
+    if (count.rows_count > 0) scan->on_skipped(scan->context, count.rows_count);
+    if (count.last.count > 0) scan->last = count.last;
+    return TL_OK;
+}
+
+/* ---- slices ---- */
 
 static enum tl_err read_single(struct slice *slice, struct view_reader *reader,
                                struct bytes env_key, struct tl_fault *out_fault)
@@ -265,12 +314,10 @@ static enum tl_err read_rows(struct slice *slice, struct view_reader *reader,
     if (scan->is_single) return read_single(slice, reader, env_key, out_fault);
     find_change(slice);
 
-    bool is_table_newer = view_reader_table_revision(reader) > scan->revision;
-    slice->may_skip = scan->on_skipped != NULL && (scan->needs_events || !is_table_newer);
-    slice->skip = (struct view_skip){.on_skipped = on_skipped};
-    enum tl_err err = view_walk_skipping(reader, env_key, scan->is_reverse, &slice->skip, on_item,
-                                         slice, out_fault);
+    slice->walked_count = 0;
+    enum tl_err err = view_walk(reader, env_key, scan->is_reverse, on_item, slice, out_fault);
     if (err != TL_OK || slice->is_cut || slice->is_damaged || slice->needs_seek) return err;
+    if (slice->walked_count == VIEW_KEYS_BEFORE_COUNT) return count_rest(slice, reader, out_fault);
     if (!slice->lacks_row) (void)pass_changes(slice, bytes_make(NULL, 0));
     return TL_OK;
 }
@@ -292,7 +339,8 @@ static enum tl_err run_with(struct slice *slice, struct view_reader *reader,
                             struct history *history, struct tl_fault *out_fault)
 {
     struct revision_scan *scan = slice->scan;
-    *slice = (struct slice){.scan = scan, .steps_count = slice->steps_count};
+    *slice =
+        (struct slice){.scan = scan, .events = slice->events, .steps_count = slice->steps_count};
     bool is_unchanged =
         scan->revision == scan->applied || (scan->is_single && is_single_unchanged(scan, reader));
     if (!is_unchanged) {
@@ -334,7 +382,7 @@ enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *re
      * prove nothing about a state within a revision. */
     if (!has_changes(scan, history)) set_needs_events(scan, false);
     if (scan->events_count > 0) set_needs_events(scan, true);
-    struct slice slice = {.scan = scan};
+    struct slice slice = {.scan = scan, .events = history};
     enum tl_err err = TL_OK;
     if (!scan->needs_events) {
         err = run_with(&slice, reader, deletions, out_fault);

@@ -2,6 +2,8 @@
  *
  * A range is two env keys, low <= key < high, and a key to begin after. A page ends only when there
  * is another row, so a page that is full at the end of the range is marked as the last.
+ *
+ * A page that counts without a limit alternates between a short walk and view_count().
  */
 
 #include "trilith/store/scan.h"
@@ -9,18 +11,21 @@
 #include "view_internal.h"
 
 #define STEPS_PER_CHECK 16u   /* keys visited between two calls of is_time_up() */
+#define PAGES_PER_CHECK 8u    /* the same for counted pages, each of which may wait for the disk */
 #define LARGE_ROW_BYTES 2048u /* a row with pages of its own, after which the time is checked */
 
 struct walk_state {
     struct view_reader *reader;
     struct scan_page *page;
-    struct bytes low;  /* inclusive lower bound, as an env key */
-    struct bytes high; /* exclusive upper bound, as an env key */
-    size_t bytes;      /* total size of the keys and values in the page */
+    struct bytes low;   /* inclusive lower bound, as an env key */
+    struct bytes high;  /* exclusive upper bound, as an env key */
+    struct bytes after; /* the user key after which the current walk begins, or empty */
+    size_t bytes;       /* total size of the keys and values in the page */
     uint64_t steps_count;
-    bool was_large;      /* true after a large row, a long key, a folder or skipped rows */
+    bool was_large;      /* true after a large row, a long key or a folder */
     struct bytes folder; /* the folder at which the walk has stopped for a seek, or empty */
-    struct view_skip skip;
+    bool may_count;      /* true if view_count() may replace the walk */
+    bool wants_count;    /* true if the walk has stopped for view_count() */
     enum tl_err err;
 };
 
@@ -282,7 +287,7 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     if (state->err != TL_OK) return false;
 
     struct bytes key = key_of(&page->range, env_key);
-    if (bytes_equal(key, page->range.after)) return true;
+    if (bytes_equal(key, state->after)) return true;
     TL_ASSERT(page->rows_count <= page->rows_max);
     bool is_row = row.data != NULL;
     struct bytes folder = key_folder(key, page->range.prefix.count, page->range.delimiter);
@@ -312,24 +317,50 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     return true;
 }
 
-/* Handles an item of a page that only counts, and lets the walk skip the rows after it. */
+/* Handles an item of a page that only counts, and stops the walk when view_count() is due. */
 static bool on_counted_item(void *context, struct bytes env_key, struct bytes row)
 {
     struct walk_state *state = context;
-    bool is_wanted = on_item(context, env_key, row);
-    state->skip.rows_max = state->page->rows_max - state->page->rows_count;
-    state->skip.end = bytes_skip(state->high, 1);
-    return is_wanted;
+    uint64_t steps_count = state->steps_count;
+    if (!on_item(context, env_key, row)) return false;
+    state->wants_count =
+        state->steps_count > steps_count && state->steps_count % VIEW_KEYS_BEFORE_COUNT == 0;
+    return !state->wants_count;
 }
 
-static bool on_skipped(void *context, struct bytes last, uint32_t rows_count)
+/* Counts a page of the table as a step. Returns whether the time is up. */
+static bool end_counted_page(void *context)
 {
     struct walk_state *state = context;
-    state->steps_count += rows_count;
-    state->was_large = true;
-    set_next(state->page, last);
-    state->page->rows_count += rows_count;
-    return true;
+    state->steps_count++;
+    state->was_large = state->steps_count % PAGES_PER_CHECK == 0;
+    state->page->is_cut = is_time_up(state);
+    return state->page->is_cut;
+}
+
+/* Counts the rows after page->next. Sets *out_after to the key after which the walk continues, or
+ * leaves it empty if the page has ended. */
+static enum tl_err count_rest(struct walk_state *state, struct bytes *out_after,
+                              struct tl_fault *out_fault)
+{
+    struct scan_page *page = state->page;
+    struct view_count count = {.after = bytes_make(page->next, page->next_bytes),
+                               .end = bytes_skip(state->high, 1),
+                               .is_time_up = end_counted_page,
+                               .context = state};
+    enum tl_err err = view_count(state->reader, &count, out_fault);
+    if (err == TL_ERR_NOT_FOUND || count.rows_count > page->rows_max - page->rows_count) {
+        state->may_count = page->is_cut = false;
+        *out_after = count.after;
+        return TL_OK;
+    }
+    if (err != TL_OK) return err;
+
+    page->rows_count += count.rows_count;
+    page->is_last = !page->is_cut;
+    if (count.last.count > 0) set_next(page, count.last);
+    if (!page->is_cut) *out_after = count.last;
+    return TL_OK;
 }
 
 void scan_prefetch(const struct scan_page *page, struct prefetch *prefetch)
@@ -363,27 +394,30 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     TL_ASSERT(page->range.end.count <= KEY_BYTES_MAX);
     TL_ASSERT(page->range.after.count <= KEY_BYTES_MAX);
 
-    struct walk_state state = {
-        .reader = reader, .page = page, .skip.on_skipped = on_skipped, .err = TL_OK};
+    struct walk_state state = {.reader = reader, .page = page, .err = TL_OK};
+    state.may_count = page->on_row == NULL && page->rows_max == UINT32_MAX &&
+                      !page->range.is_reverse && page->range.delimiter.count == 0;
     struct scan_bounds_space space;
     page->rows_count = 0;
     page->is_last = true;
     page->is_cut = false;
     page->next_bytes = 0;
 
-    /* Each folder ends a walk, and the next walk seeks past the folder's keys. */
+    /* Each folder or count ends a walk, and the next walk seeks past its keys. */
     struct scan_range rest = page->range;
     do {
         set_bounds(&state, &rest, &space);
         if (bytes_compare(state.low, state.high) >= 0) break;
         struct bytes start = rest.is_reverse ? state.high : state.low;
+        state.after = rest.after;
         state.folder.count = 0;
-        enum tl_err err =
-            view_walk_skipping(reader, start, rest.is_reverse, &state.skip,
-                               page->on_row != NULL ? on_item : on_counted_item, &state, out_fault);
-        if (err != TL_OK) return err;
+        state.wants_count = false;
+        enum tl_err err = view_walk(reader, start, rest.is_reverse,
+                                    state.may_count ? on_counted_item : on_item, &state, out_fault);
         rest.after = state.folder;
-    } while (state.folder.count > 0);
+        if (err == TL_OK && state.wants_count) err = count_rest(&state, &rest.after, out_fault);
+        if (err != TL_OK) return err;
+    } while (rest.after.count > 0);
 
     if (state.err != TL_OK) {
         tl_fault_set(out_fault, "", UINT32_MAX, 0, "a row is damaged");

@@ -91,6 +91,7 @@ struct view_reader {
     struct table_reader *table; /* owned during a read; otherwise NULL */
     struct view *view;          /* the pinned view during a read; otherwise NULL */
     raft_index applied;
+    raft_index table_index; /* the index that the table's transaction sees */
 };
 
 void (*view_begin_hook)(int step);
@@ -588,6 +589,7 @@ enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
 
     TL_ASSERT(reader->table != NULL); /* invariant 6 */
     TL_ASSERT(reader->applied >= reader->view->base);
+    reader->table_index = index;
     *out_applied = reader->applied;
     return TL_OK;
 }
@@ -670,6 +672,12 @@ struct table_reader *view_reader_table(const struct view_reader *reader)
 {
     TL_ASSERT(reader->table != NULL); /* invariant 6 */
     return reader->table;
+}
+
+raft_index view_reader_table_index(const struct view_reader *reader)
+{
+    TL_ASSERT(reader->table != NULL); /* invariant 6 */
+    return reader->table_index;
 }
 
 uint64_t view_reader_table_revision(const struct view_reader *reader)

@@ -1,4 +1,4 @@
-/* view_internal.h - the internals of views, for kv_table.c and view_walk.c.
+/* view_internal.h - the internals of views, for the other files of this folder.
  *
  * Thread:     views_*: the loop thread. A pinned view: the thread that pinned it.
  */
@@ -42,31 +42,37 @@ TL_MUST_CHECK enum tl_err view_table_reader_create(struct table *table,
 const struct view *view_reader_view(const struct view_reader *reader);
 raft_index view_reader_applied(const struct view_reader *reader);
 struct table_reader *view_reader_table(const struct view_reader *reader);
+raft_index view_reader_table_index(const struct view_reader *reader);
 uint64_t view_reader_table_revision(const struct view_reader *reader);
 
-/* The rows that a forward walk may count instead of passing them to on_item. They are rows of the
- * table that directly follow the row of the last call of on_item, which sets the first two
- * fields. */
-struct view_skip {
-    uint64_t rows_max; /* 0 to skip no rows */
-    struct bytes end;  /* the exclusive upper bound, as a user key; empty for none */
-    /* The callback for one or more skipped rows, whose keys have been checked. It gets the user key
-     * of the last row, and returns whether the walk continues. */
-    bool (*on_skipped)(void *context, struct bytes last, uint32_t rows_count);
-};
-
-/* Implements view_walk() for a count. */
-TL_MUST_CHECK enum tl_err view_walk_skipping(struct view_reader *reader, struct bytes start,
-                                             bool is_reverse, const struct view_skip *skip,
-                                             view_on_item on_item, void *context,
-                                             struct tl_fault *out_fault);
-
-/* Implements view_walk() for the versions up to `at`, over a transaction that has begun. `skip` may
- * be NULL. */
+/* Implements view_walk() for the versions up to `at`, over a transaction that has begun. */
 TL_MUST_CHECK enum tl_err view_walk_at(const struct view *view, struct table_reader *table,
                                        raft_index at, struct bytes start, bool is_reverse,
-                                       const struct view_skip *skip, view_on_item on_item,
-                                       void *context, struct tl_fault *out_fault);
+                                       view_on_item on_item, void *context,
+                                       struct tl_fault *out_fault);
+
+/* The keys that a scan walks before each view_count(), which costs as much as about that many. */
+#define VIEW_KEYS_BEFORE_COUNT 32u
+
+/* A count of the rows between two user keys, which are both exclusive. */
+struct view_count {
+    struct bytes after;
+    struct bytes end;                  /* empty for no bound */
+    bool (*is_time_up)(void *context); /* called between two pages of the table */
+    void *context;
+    /* The results. */
+    uint64_t rows_count;
+    /* The key up to which the rows are counted if the count has stopped early, and otherwise empty.
+     * It is above `after`, is borrowed until view_end(), and may have been deleted. */
+    struct bytes last;
+    bool has_changed; /* true if a key was created or deleted there after the table's last flush */
+};
+
+/* Counts rows without visiting each, on the loop thread. Stops early as table_count() does. Returns
+ * TL_ERR_NOT_FOUND if the caller has to walk the rows instead; other errors are those of
+ * view_walk(). */
+TL_MUST_CHECK enum tl_err view_count(struct view_reader *reader, struct view_count *count,
+                                     struct tl_fault *out_fault);
 
 /* Finds the newest version with index <= at in the view's memtables, starting with
  * memtables[first]. Returns false if none of them has the key. */

@@ -56,29 +56,9 @@ static int compare_table(const struct walk *walk)
                             : bytes_compare(walk->table.env_key, walk->first->env_key);
 }
 
-/* Skips rows of the table after `env_key`, up to the next key of the memtables. Sets *out_is_wanted
- * if it has skipped any. */
-static enum tl_err skip_rows(struct walk *walk, const struct view_skip *skip, struct bytes env_key,
-                             void *context, bool *out_is_wanted, struct tl_fault *out_fault)
-{
-    TL_ASSERT(env_key.data[0] == ENV_KEY_ROW);
-    struct bytes last = bytes_skip(env_key, 1);
-    struct bytes end = skip->end;
-    if (walk->first != NULL && walk->first->env_key.data[0] == ENV_KEY_ROW) {
-        struct bytes key = bytes_skip(walk->first->env_key, 1);
-        if (end.count == 0 || bytes_compare(key, end) < 0) end = key;
-    }
-
-    uint32_t count;
-    enum tl_err err =
-        table_cursor_skip(&walk->table, &last, end, skip->rows_max, &count, out_fault);
-    if (err == TL_OK && count > 0) *out_is_wanted = skip->on_skipped(context, last, count);
-    return err;
-}
-
 enum tl_err view_walk_at(const struct view *view, struct table_reader *table, raft_index at,
-                         struct bytes start, bool is_reverse, const struct view_skip *skip,
-                         view_on_item on_item, void *context, struct tl_fault *out_fault)
+                         struct bytes start, bool is_reverse, view_on_item on_item, void *context,
+                         struct tl_fault *out_fault)
 {
     TL_ASSERT(!is_reverse || start.count > 0); /* no key is before the empty one */
     TL_ASSERT(view->memtables_count <= VIEW_MEMTABLES_MAX);
@@ -95,7 +75,6 @@ enum tl_err view_walk_at(const struct view *view, struct table_reader *table, ra
 
     /* A key and its value stay valid when their cursor advances, because memtables and the map do
      * not move in memory. */
-    bool may_skip = skip != NULL && !is_reverse;
     bool is_wanted = true;
     while (err == TL_OK && is_wanted && (walk.table.is_found || walk.first != NULL)) {
         int order = compare_table(&walk);
@@ -104,24 +83,15 @@ enum tl_err view_walk_at(const struct view *view, struct table_reader *table, ra
         if (order >= 0) advance_memtables(&walk);
         if (order <= 0) err = table_cursor_next(&walk.table, out_fault);
         is_wanted = err == TL_OK && on_item(context, key, value);
-        if (is_wanted && may_skip && skip->rows_max > 0 && walk.table.is_found)
-            err = skip_rows(&walk, skip, key, context, &is_wanted, out_fault);
     }
     table_cursor_close(&walk.table);
     return err;
 }
 
-enum tl_err view_walk_skipping(struct view_reader *reader, struct bytes start, bool is_reverse,
-                               const struct view_skip *skip, view_on_item on_item, void *context,
-                               struct tl_fault *out_fault)
-{
-    return view_walk_at(view_reader_view(reader), view_reader_table(reader),
-                        view_reader_applied(reader), start, is_reverse, skip, on_item, context,
-                        out_fault);
-}
-
 enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
                       view_on_item on_item, void *context, struct tl_fault *out_fault)
 {
-    return view_walk_skipping(reader, start, is_reverse, NULL, on_item, context, out_fault);
+    return view_walk_at(view_reader_view(reader), view_reader_table(reader),
+                        view_reader_applied(reader), start, is_reverse, on_item, context,
+                        out_fault);
 }

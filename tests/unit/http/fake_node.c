@@ -1038,12 +1038,13 @@ enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_re
     return TL_OK;
 }
 
-enum tl_err view_walk_skipping(struct view_reader *reader, struct bytes start, bool is_reverse,
-                               const struct view_skip *skip, view_on_item on_item, void *context,
-                               struct tl_fault *out_fault)
+/* Counts the rows of that empty table. */
+enum tl_err view_count(struct view_reader *reader, struct view_count *count,
+                       struct tl_fault *out_fault)
 {
-    (void)skip;
-    return view_walk(reader, start, is_reverse, on_item, context, out_fault);
+    (void)reader, (void)out_fault;
+    count->rows_count = 0;
+    return TL_OK;
 }
 
 uint64_t view_reader_table_revision(const struct view_reader *reader)

@@ -94,7 +94,14 @@ static void change(struct bytes key, struct bytes value, bool is_deletion)
     uint8_t buffer[ENV_KEY_BYTES_MAX];
     struct bytes env_key = env_key_make(ENV_KEY_ROW, key, buffer);
     size_t bytes = is_deletion ? 0 : rows_bytes(value);
-    uint8_t *row = memtable_put(active, index, env_key, bytes, 0, is_deletion);
+    size_t at = model_find(key);
+    bool exists = at < model_count && bytes_equal(item_key(&model[at]), key);
+    if (is_deletion && !exists) { /* only a row that exists may be deleted */
+        rows_fill(memtable_put(active, index, env_key, ROW_HEADER_BYTES, 0, false), index,
+                  bytes_make(NULL, 0));
+    }
+    uint8_t *row =
+        memtable_put(active, index, env_key, bytes, exists ? ROW_HEADER_BYTES : 0, is_deletion);
     if (!is_deletion) rows_fill(row, index, value);
     memtable_publish(active, index);
     views_publish(views, index);
@@ -349,16 +356,16 @@ static void flush_checked_rows(struct bytes value)
 
 static void expect_count(enum tl_err expected)
 {
-    struct scan_page page = page_of((struct scan_range){.prefix = {0}}, UINT32_MAX);
+    struct scan_page page = page_of((struct scan_range){.end = bytes_of("k51")}, UINT32_MAX);
     page.on_row = NULL;
     raft_index applied;
     cr_assert_eq(view_begin(reader, &applied, &fault), TL_OK);
     cr_assert_eq(scan_run(reader, &page, &fault), expected);
     view_end(reader);
-    cr_assert(expected != TL_OK || page.rows_count == 100);
+    cr_assert(expected != TL_OK || page.rows_count == 51);
 }
 
-Test(scan, a_count_finds_a_damaged_key_and_a_zeroed_key_checksum)
+Test(scan, a_count_finds_a_damaged_key_and_a_zeroed_key_checksum_at_its_end)
 {
     flush_checked_rows(bytes_of("v"));
     static char file[1024 * 1024];
@@ -398,6 +405,17 @@ Test(scan, a_count_checks_the_time_after_a_few_pages)
     run(&page);
     cr_assert(page.is_cut);
     cr_assert_leq(page.rows_count, 24);
+
+    /* After 32 walked rows, the count reads at most 8 pages, each of which has two rows. */
+    page = page_of(page.range, UINT32_MAX);
+    page.on_row = NULL;
+    page.is_time_up = is_time_up;
+    seen.time_checks_count = 0;
+    seen.time_checks_max = 2;
+    run(&page);
+    cr_assert(page.is_cut);
+    cr_assert_gt(page.rows_count, 32);
+    cr_assert_leq(page.rows_count, 32 + 8 * 2);
 }
 
 Test(scan, deleted_keys_take_time_but_are_not_seen)
