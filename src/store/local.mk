@@ -43,6 +43,7 @@ libstore_a_SOURCES += include/trilith/store/key_ranges.h src/store/table/key_ran
     include/trilith/store/salvage.h src/store/table/table_salvage.c src/store/log/log_salvage.c
 libstore_a_SOURCES += src/store/view/kv_table.c src/store/view/revision_scan.c \
     src/store/view/scan.c src/store/view/view.c src/store/view/view_internal.h \
+    src/store/view/view_count.c \
     src/store/view/view_walk.c src/store/view/prefetch.c
 EXTRA_DIST += src/store/FORMAT.md
 # The store and the libraries that it needs.

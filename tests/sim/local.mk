@@ -31,6 +31,7 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/checkpoints.c tests/sim/clock
     src/store/memtable/event_index.h src/store/memtable/range_counts.c \
     src/store/memtable/history.c src/store/table/history_table.c src/store/table/history_table.h \
     src/store/table/table_verify.c src/store/view/view.c src/store/view/view_internal.h \
+    src/store/view/view_count.c \
     src/store/view/view_walk.c src/store/view/prefetch.c src/store/env/lmdb_tree.c \
     src/store/env/key_segments.c src/store/env/read_depth.c src/store/table/table_rebuild.c
 libsim_a_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(LMDB_CFLAGS)

@@ -83,6 +83,7 @@ tests_unit_test_memtable_SOURCES = tests/lib/lmdb_fault.c tests/lib/rows.c tests
     tests/lib/tmpdir.c tests/unit/store/test_memtable.c tests/unit/store/test_kv_table.c \
     tests/unit/store/test_history.c tests/unit/store/test_revision_scan.c \
     tests/unit/store/test_scan.c tests/unit/store/test_table.c tests/unit/store/test_view.c \
+    tests/unit/store/test_view_count.c \
     tests/unit/store/test_view_install.c tests/lib/lmdb_fault.h tests/lib/rows.h \
     tests/lib/large_pages.c tests/lib/large_pages.h tests/unit/store/test_page_size.c \
     tests/lib/foreign_reader.c tests/lib/foreign_reader.h tests/lib/sys_fault.h tests/lib/tmpdir.h
