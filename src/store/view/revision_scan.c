@@ -250,6 +250,8 @@ static bool undo_events(struct slice *slice, struct view_count *count)
     const struct revision_scan *scan = slice->scan;
     uint64_t events_max =
         TL_MIN(UNDONE_PER_ROW_MAX * (count->rows_count + VIEW_KEYS_BEFORE_COUNT), UNDONE_MAX);
+    /* If the time was up, the counted rows say nothing about the size of the range. */
+    if (slice->is_cut) events_max = UNDONE_MAX;
     if (!has_changes(scan, slice->events) || scan->applied - scan->revision > events_max)
         return false;
 

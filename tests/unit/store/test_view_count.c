@@ -33,6 +33,7 @@ static struct prng prng;
 static uint32_t long_group_period; /* the distance between groups of long keys; 0 for none */
 static bool is_oldest_in_table;    /* true if a flushed memtable is still in the view */
 static uint32_t cut_period;        /* one in this many steps ends a slice; 0 for none */
+static uint64_t cut_step;          /* the step that ends a slice in any case; 0 for none */
 static uint64_t steps_count;
 
 /* The model: the row of each key, which is NULL if the key is absent. */
@@ -188,8 +189,7 @@ static struct bytes end_of(uint32_t limit)
 static bool is_time_up(void *context)
 {
     (void)context;
-    steps_count++;
-    return cut_period > 0 && below(cut_period) == 0;
+    return ++steps_count == cut_step || (cut_period > 0 && below(cut_period) == 0);
 }
 
 static bool on_row(void *context, struct bytes key, struct bytes row)
@@ -244,7 +244,7 @@ static uint64_t count_at(uint64_t revision, uint32_t first, uint32_t limit)
             revision_scan_run(&scan, reader, history, deletions, begin_read(), &is_done, &fault);
         cr_assert_eq(err, TL_OK, "%s", fault.reason);
         view_end(reader);
-        if (!is_done && below(8) == 0) apply_random();
+        if (!is_done && cut_period > 0 && below(8) == 0) apply_random();
     }
     revision_scan_deinit(&scan);
     return count;
@@ -308,6 +308,10 @@ Test(view_count, a_count_does_not_visit_each_key)
     flush();
     write_all();
     expect_few_steps(5, 100 + (KEYS_COUNT - 100) / 2);
+
+    /* The events are undone even if a slice has counted only one page. */
+    cut_step = VIEW_KEYS_BEFORE_COUNT + 1;
+    expect_few_steps(5, 100 + (KEYS_COUNT - 100) / 2);
 }
 
 Test(view_count, a_past_count_walks_the_rows_if_the_events_are_too_many_or_missing)
@@ -319,6 +323,18 @@ Test(view_count, a_past_count_walks_the_rows_if_the_events_are_too_many_or_missi
     cr_assert_geq(steps_count, KEYS_COUNT);
     history_skip(history, 4);
     cr_assert_eq(count_at(1, 0, KEYS_COUNT), KEYS_COUNT / 2);
+}
+
+Test(view_count, a_slice_undoes_a_bounded_number_of_events)
+{
+    write_all();
+    flush();
+    change(KEYS_COUNT - 1, true);
+    for (uint32_t i = 0; i < 32768; i++) change(0, false);
+    publish();
+    cut_step = VIEW_KEYS_BEFORE_COUNT + 1;
+    cr_assert_eq(count_at(1, 1, KEYS_COUNT), KEYS_COUNT - 1);
+    cr_assert_geq(steps_count, KEYS_COUNT);
 }
 
 Test(view_count, a_count_ignores_entries_after_the_start_of_its_read)
