@@ -40,7 +40,8 @@ struct revision_scan {
      * not been checked, and the callback returns false if it is damaged. */
     bool (*on_row)(void *context, struct bytes key, struct bytes row);
     /* Optional callback that may replace several calls of on_row while has_no_rows is true, which
-     * makes a count much faster. Each page of the table is then one step. There must be no delimiter. The field may change between two slices. */
+     * makes a count much faster. Each page of the table is then one step. There must be no
+     * delimiter. The field may change between two slices. */
     void (*on_skipped)(void *context, uint64_t rows_count);
     /* Callback after each step, which returns true to end the slice. */
     bool (*is_time_up)(void *context);

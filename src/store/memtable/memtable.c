@@ -407,7 +407,7 @@ static struct node *find_anchor(const struct memtable *memtable, struct node *no
     return finger[ANCHOR_LEVEL];
 }
 
-/* Moves the changes of the nodes after a new anchor into its sum, from that of the anchor before. */
+/* Moves the changes of the nodes after a new anchor from the previous anchor's sum to its own. */
 static void split_sum(const struct memtable *memtable, struct node *before, struct node *anchor)
 {
     struct row_changes moved = {.rows_added = 0};
