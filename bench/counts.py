@@ -4,11 +4,14 @@
 Each side is written as for compare.py, and is grpc or etcd. The load count is a Range of all keys
 with count_only, and page is a Range of all keys with a limit of 10. Each has 1 and 16 clients.
 
-Before each load, a side writes all keys in transactions, and overwrites as many at random. Large
+Before each load, Trilith writes all keys in transactions, and overwrites as many at random. Large
 values reduce these writes to what one memtable holds, whose size the script raises with
---flush-memory. The state "churned" is measured at once, and
-"flushed" after Trilith has flushed its tables. A churned measurement is repeated if a node has
-flushed since the first of the writes. The count must be exact after each measurement.
+--flush-memory. The state "churned" is measured at once, and is repeated if a node has flushed since
+the first of the writes. The state "flushed" is measured after the flush. The count must be exact
+after each measurement.
+
+etcd counts in its index in memory, so one measurement stands for both states. It is compacted and
+gets the same writes before each round.
 
 The table has the medians, and the ratios to the first side. "CPU" is the processor time of all
 nodes for one request, in us.
@@ -33,6 +36,7 @@ import compare
 
 Side = compare.Grpc | compare.Etcd
 Result = dict[str, float]
+Results = dict[tuple[str, tuple[str, int], int], list[Result]]  # by state, load and side
 
 LOADS = [(mode, clients) for mode in ("count", "page") for clients in (1, 16)]
 STATES = ("churned", "flushed")
@@ -90,9 +94,15 @@ def write(side: Side, planned: list[list[str]], value_bytes: int) -> None:
         list(pool.map(commit, planned))
 
 
-def flushes_count(side: Side) -> float:
-    nodes = side.cluster.nodes if isinstance(side, compare.Grpc) else []
-    return sum(node.metrics()["trilith_flushes_total"] for node in nodes)
+def compact(side: compare.Etcd) -> None:
+    """Drops the old revisions, which would slow etcd down from round to round."""
+    address = side.leader()
+    revision = post(address, "range", json.dumps({"key": key_of(0)}))["header"]["revision"]
+    post(address, "compaction", json.dumps({"revision": revision, "physical": True}))
+
+
+def flushes_count(side: compare.Grpc) -> int:
+    return sum(int(node.metrics()["trilith_flushes_total"]) for node in side.cluster.nodes)
 
 
 def measure(side: Side, load: tuple[str, int], args: argparse.Namespace) -> Result:
@@ -103,14 +113,14 @@ def measure(side: Side, load: tuple[str, int], args: argparse.Namespace) -> Resu
     result: Result = compare.ask([side], *options, "--seconds", str(args.seconds), settles=False)[0]
 
     request = {"key": key_of(0), "range_end": key_of(keys)}
-    extent = {"count_only": True} if mode == "count" else {"limit": 10}
+    extent: dict[str, int] = {"count_only": True} if mode == "count" else {"limit": 10}
     count = int(post(side.leader(), "range", json.dumps({**request, **extent}))["count"])
     assert count == keys, f"{mode} has counted {count} of {keys} keys"
     return result
 
 
 def measure_churned(
-    side: Side, load: tuple[str, int], churn: list[list[str]], args: argparse.Namespace
+    side: compare.Grpc, load: tuple[str, int], churn: list[list[str]], args: argparse.Namespace
 ) -> Result:
     for _ in range(ATTEMPTS_MAX):
         before = flushes_count(side)
@@ -123,11 +133,31 @@ def measure_churned(
     raise SystemExit("counts.py: a flush came during each attempt; try fewer --keys or --seconds")
 
 
-def print_table(names: list[str], results: dict[tuple[str, str, int], list[Result]]) -> None:
+def run_round(
+    sides: list[Side], churn: list[list[str]], args: argparse.Namespace, results: Results
+) -> None:
+    for side in sides:
+        if isinstance(side, compare.Etcd):
+            compact(side)
+            write(side, churn, args.value_bytes)
+
+    for load in LOADS:
+        for number, side in enumerate(sides):
+            if isinstance(side, compare.Grpc):
+                results["churned", load, number].append(measure_churned(side, load, churn, args))
+        for side in sides:
+            side.settle()
+        for number, side in enumerate(sides):
+            results["flushed", load, number].append(measure(side, load, args))
+            if isinstance(side, compare.Etcd):
+                results["churned", load, number].append(results["flushed", load, number][-1])
+
+
+def print_table(names: list[str], results: Results) -> None:
     print(f"| state | load | side | requests/s | ratio | CPU us | of each round |\n{'|---' * 7}|")
     for state in STATES:
-        for mode, clients in LOADS:
-            load, first = f"{mode}{clients}", None
+        for load in LOADS:
+            first = None
             for number, name in enumerate(names):
                 rounds = results[state, load, number]
                 rate, cpu = (
@@ -136,7 +166,7 @@ def print_table(names: list[str], results: dict[tuple[str, str, int], list[Resul
                 first = first or rate
                 each = " ".join(f"{r['ops_per_s']:.0f}" for r in rounds)
                 print(
-                    f"| {state} | {load} | {name} | {rate:.0f} | {rate / first:.2f} "
+                    f"| {state} | {load[0]}{load[1]} | {name} | {rate:.0f} | {rate / first:.2f} "
                     f"| {cpu:.0f} | {each} |"
                 )
 
@@ -174,7 +204,7 @@ def main() -> None:
         signal.signal(signal_number, compare.end)
 
     sides: list[Side] = []
-    results: dict[tuple[str, str, int], list[Result]] = defaultdict(list)
+    results: Results = defaultdict(list)
     with contextlib.ExitStack() as cleanup:
         for name in args.sides:
             kind, *options = name.split(",")
@@ -187,13 +217,8 @@ def main() -> None:
         for side in sides:
             side.settle()
 
-        for load in LOADS * args.rounds:
-            name = f"{load[0]}{load[1]}"
-            for number, side in enumerate(sides):
-                results["churned", name, number].append(measure_churned(side, load, churn, args))
-            for number, side in enumerate(sides):
-                side.settle()
-                results["flushed", name, number].append(measure(side, load, args))
+        for _ in range(args.rounds):
+            run_round(sides, churn, args, results)
     print_table(args.sides, results)
 
 
