@@ -36,9 +36,9 @@ import compare
 
 Side = compare.Grpc | compare.Etcd
 Result = dict[str, float]
-Results = dict[tuple[str, tuple[str, int], int], list[Result]]  # by state, load and side
+Results = dict[tuple[str, str, int], list[Result]]  # by state, load and side
 
-LOADS = [(mode, clients) for mode in ("count", "page") for clients in (1, 16)]
+LOADS = {f"{mode}{clients}": (mode, clients) for mode in ("count", "page") for clients in (1, 16)}
 STATES = ("churned", "flushed")
 WRITERS_COUNT = 8
 TXN_KEYS_MAX = 125  # etcd accepts 128 operations in a transaction
@@ -105,9 +105,9 @@ def flushes_count(side: compare.Grpc) -> int:
     return sum(int(node.metrics()["trilith_flushes_total"]) for node in side.cluster.nodes)
 
 
-def measure(side: Side, load: tuple[str, int], args: argparse.Namespace) -> Result:
+def measure(side: Side, load: str, args: argparse.Namespace) -> Result:
     """Runs a load, and then checks the count of its request."""
-    mode, clients = load
+    mode, clients = LOADS[load]
     keys = args.range_keys or args.keys
     options = ("--mode", mode, "--connections", str(clients), "--keys", str(keys))
     result: Result = compare.ask([side], *options, "--seconds", str(args.seconds), settles=False)[0]
@@ -120,7 +120,7 @@ def measure(side: Side, load: tuple[str, int], args: argparse.Namespace) -> Resu
 
 
 def measure_churned(
-    side: compare.Grpc, load: tuple[str, int], churn: list[list[str]], args: argparse.Namespace
+    side: compare.Grpc, load: str, churn: list[list[str]], args: argparse.Namespace
 ) -> Result:
     for _ in range(ATTEMPTS_MAX):
         before = flushes_count(side)
@@ -141,7 +141,7 @@ def run_round(
             compact(side)
             write(side, churn, args.value_bytes)
 
-    for load in LOADS:
+    for load in args.loads:
         for number, side in enumerate(sides):
             if isinstance(side, compare.Grpc):
                 results["churned", load, number].append(measure_churned(side, load, churn, args))
@@ -153,12 +153,12 @@ def run_round(
                 results["churned", load, number].append(results["flushed", load, number][-1])
 
 
-def print_table(names: list[str], results: Results) -> None:
+def print_table(args: argparse.Namespace, results: Results) -> None:
     print(f"| state | load | side | requests/s | ratio | CPU us | of each round |\n{'|---' * 7}|")
     for state in STATES:
-        for load in LOADS:
+        for load in args.loads:
             first = None
-            for number, name in enumerate(names):
+            for number, name in enumerate(args.sides):
                 rounds = results[state, load, number]
                 rate, cpu = (
                     statistics.median(r[f] for r in rounds) for f in ("ops_per_s", "cpu_us")
@@ -166,7 +166,7 @@ def print_table(names: list[str], results: Results) -> None:
                 first = first or rate
                 each = " ".join(f"{r['ops_per_s']:.0f}" for r in rounds)
                 print(
-                    f"| {state} | {load[0]}{load[1]} | {name} | {rate:.0f} | {rate / first:.2f} "
+                    f"| {state} | {load} | {name} | {rate:.0f} | {rate / first:.2f} "
                     f"| {cpu:.0f} | {each} |"
                 )
 
@@ -176,6 +176,9 @@ def parse_arguments() -> argparse.Namespace:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("sides", nargs="*", metavar="SIDE", default=["grpc"])
+    parser.add_argument(
+        "--loads", type=lambda text: text.split(","), default=list(LOADS), help=",".join(LOADS)
+    )
     parser.add_argument("--keys", type=int, default=60000, help="the number of keys (60000)")
     parser.add_argument("--range-keys", type=int, help="count only this many of the keys (all)")
     parser.add_argument("--value-bytes", type=int, default=100, help="the size of values (100)")
@@ -190,6 +193,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("the numbers must be at least 1")
     if not 0 <= (args.range_keys or 0) <= args.keys:
         parser.error("--range-keys must be between 1 and --keys")
+    if not set(args.loads) <= set(LOADS):
+        parser.error(f"a load is one of {', '.join(LOADS)}")
     if not all(name.startswith(("grpc", "etcd")) for name in args.sides):
         parser.error("a side is grpc or etcd")
     return args
@@ -219,7 +224,7 @@ def main() -> None:
 
         for _ in range(args.rounds):
             run_round(sides, churn, args, results)
-    print_table(args.sides, results)
+    print_table(args, results)
 
 
 if __name__ == "__main__":
