@@ -28,6 +28,7 @@ struct kv_apply {
     uint64_t cost_bytes;       /* the cost of this entry so far; see kv_state.cost_bytes */
     struct history *history;   /* kv_state.history; may be NULL */
     struct history *deletions; /* kv_state.deletions; may be NULL */
+    struct buf **changed_keys; /* points to kv_state.changed_keys */
     size_t previous_bytes; /* total size of the previous rows in this entry's watch events so far */
     bool keeps_previous;   /* true if the events are known to fit with all previous rows */
     struct kv_attempts *attempts; /* points to kv_state.attempts */
@@ -183,6 +184,9 @@ TL_MUST_CHECK enum tl_err kv_row_write(struct kv_apply *apply, const struct comm
 /* Deletes the row if it exists, and sets result->status to KV_DELETED or KV_NOT_FOUND. */
 TL_MUST_CHECK enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
                                         const struct kv_row *old, struct kv_result *result);
+
+/* Records the key for kv_state_take_changed_keys(). Every change of a row must call this. */
+void kv_row_note_change(struct kv_apply *apply, struct bytes key);
 
 /* Deletes a row that exists. */
 TL_MUST_CHECK enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key,

@@ -30,6 +30,7 @@ static enum tl_err load_row(struct kv_apply *apply, struct bytes env_key, struct
     memcpy(kv_table_put(apply->table, apply->index, env_key, row.count, old.row.count), row.data,
            row.count);
     digest_add(&group->rows_digest, row_element(key, row));
+    kv_row_note_change(apply, key);
     return TL_OK;
 }
 

@@ -32,6 +32,17 @@ enum tl_err kv_row_read_at(struct kv_apply *apply, struct bytes env_key, struct 
     return err;
 }
 
+void kv_row_note_change(struct kv_apply *apply, struct bytes key)
+{
+    struct buf *keys = *apply->changed_keys;
+    if (keys == NULL) return;
+    if (keys->count + sizeof(uint32_t) + key.count <= KV_CHANGED_KEYS_BYTES_MAX) {
+        write_block(keys, key);
+    } else {
+        buf_release(TL_TAKE(apply->changed_keys));
+    }
+}
+
 /* Adds a change to the watch history. `row` is empty for a deletion. The previous row is kept even
  * if no current watch needs it, because a watch may fail over from another node. */
 static void add_event(struct kv_apply *apply, struct bytes key, struct bytes row,
@@ -115,6 +126,7 @@ enum tl_err kv_row_write(struct kv_apply *apply, const struct command *command,
         kv_expiry_change(apply, command->key, old->header.expiry, header.expiry);
     }
     add_event(apply, command->key, row, old, false);
+    kv_row_note_change(apply, command->key);
 
     result->revision = header.revision;
     result->version = header.version;
@@ -137,6 +149,7 @@ enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct
 
     digest_remove(&group->rows_digest, row_element(key, old->row));
     add_event(apply, key, bytes_make(NULL, 0), old, is_expired);
+    kv_row_note_change(apply, key);
     if (apply->deletions != NULL) {
         history_add(apply->deletions, &(struct event){.revision = apply->revision, .key = key});
     }
@@ -185,6 +198,7 @@ enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
         kv_table_put(apply->table, apply->index, env_key, old->row.count, old->row.count);
     memcpy(row, old->row.data, old->row.count);
     row_encode_head(&header, row_content_type(old->row, &old->header), row);
+    kv_row_note_change(apply, command->key);
 
     digest_remove(&apply->group.rows_digest, row_element(command->key, old->row));
     digest_add(&apply->group.rows_digest,

@@ -65,9 +65,17 @@ void kv_state_init(struct kv_state *state, const struct group_state *from)
 void kv_state_deinit(struct kv_state *state)
 {
     buf_release(TL_TAKE(&state->results));
+    buf_release(TL_TAKE(&state->changed_keys));
     kv_attempts_clear(&state->attempts);
     buf_release(state->versions.row);
     state->versions = (struct kv_versions){.is_loaded = false};
+}
+
+struct buf *kv_state_take_changed_keys(struct kv_state *state)
+{
+    struct buf *keys = state->changed_keys;
+    state->changed_keys = buf_create(KV_CHANGED_KEYS_BYTES_MAX);
+    return keys;
 }
 
 enum tl_err kv_state_load(struct kv_state *state, struct kv_table *table)
@@ -356,6 +364,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
         .results = &state->results,
         .history = state->history,
         .deletions = state->deletions,
+        .changed_keys = &state->changed_keys,
         .attempts = &state->attempts,
         .versions = &state->versions,
         .first_deadline_us = state->first_deadline_us,

@@ -39,6 +39,7 @@
 #define KV_INTENTS_MAX 1024u
 #define KV_INTENTS_BYTES_MAX (2u * 1024u * 1024u)
 #define KV_COMMITS_MAX 8192u
+#define KV_CHANGED_KEYS_BYTES_MAX 16384u /* the size limit of kv_state.changed_keys */
 /* A leader's clock that is further behind the group's clock than this has been set back. */
 #define KV_CLOCK_TOLERANCE_US (60ull * 1000000)
 
@@ -141,6 +142,8 @@ struct kv_state {
      * NULL if no events are kept. */
     struct history *history;
     struct history *deletions; /* the history of deleted keys (history.h); owned like `history` */
+    /* The keys for kv_state_take_changed_keys(), or NULL if none are recorded; owned. */
+    struct buf *changed_keys;
 };
 
 /* Initializes the state machine from the group state that belongs to the table. */
@@ -150,6 +153,11 @@ void kv_state_deinit(struct kv_state *state);
 /* Reads the rules, intents and commit records of the table, between kv_table_begin() and
  * kv_table_end(), unless that is done. kv_state_apply() calls this function too. */
 TL_MUST_CHECK enum tl_err kv_state_load(struct kv_state *state, struct kv_table *table);
+
+/* Returns the keys whose rows have changed since the previous call, as blocks for read_block(). A
+ * key may be repeated. The caller releases the result. Returns NULL if any row may have changed: in
+ * the first call after kv_state_init(), and if the keys exceed KV_CHANGED_KEYS_BYTES_MAX. */
+struct buf *kv_state_take_changed_keys(struct kv_state *state);
 
 /* Returns whether the command would certainly get KV_LOCKED now. Intents count only once they are
  * indexed. */

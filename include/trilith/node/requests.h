@@ -239,6 +239,9 @@ uint64_t node_applied_time_us(const struct node *node, raft_group group);
  * the group has a leader. Used for Retry-After. */
 uint64_t node_log_time_seconds(uint64_t span_us);
 uint64_t node_applied_revision(const struct node *node, raft_group group);
+/* Returns kv_state_take_changed_keys() of a replica that has node_views(). The result is NULL after
+ * its table was replaced. A group can have only one such reader. */
+struct buf *node_take_changed_keys(struct node *node, raft_group group);
 /* These functions return the applied state and the history of the group's replica, which are
  * borrowed until the node's next turn. They return NULL if there is no such replica; node_history()
  * also if the replica is damaged. */

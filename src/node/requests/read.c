@@ -426,3 +426,10 @@ void node_group_note_fetched(struct node_group *group, raft_index applied)
 {
     group->reads.fetched_index = TL_MAX(group->reads.fetched_index, applied);
 }
+
+/* ---- readers that keep a copy of a group's rows ---- */
+
+struct buf *node_take_changed_keys(struct node *node, raft_group group)
+{
+    return kv_state_take_changed_keys(&node_find_group(node, group)->state);
+}

@@ -7,6 +7,7 @@
 #include "tests/lib/unit.h"
 #include "trilith/wire/conf_entry.h"
 #include "trilith/wire/formats.h"
+#include "trilith/wire/snapshot_chunk.h"
 
 static struct kv_fixture fixture;
 
@@ -644,4 +645,57 @@ Test(kv_state, a_row_too_many_for_the_count_is_corrupt)
     fixture.state.group.rows_count = 0;
     struct command command = command_of(COMMAND_DELETE, "", "");
     assert_fails(command_encode(&command), TL_ERR_CORRUPT);
+}
+
+/* ---- the keys that have changed ---- */
+
+/* Returns how often the key "k" has changed since the last call, or -1 if that is unknown. */
+static int count_changes(void)
+{
+    struct buf *keys = kv_state_take_changed_keys(&fixture.state);
+    if (keys == NULL) return -1;
+    int count = 0;
+    for (struct reader rest = reader_make(buf_bytes(keys)); reader_left(&rest) > 0; count++)
+        cr_assert(bytes_equal(read_block(&rest), bytes_of("k")));
+    buf_release(keys);
+    return count;
+}
+
+Test(kv_state, puts_deletions_and_loads_report_their_keys)
+{
+    cr_assert_eq(count_changes(), -1);
+    (void)put("", "v");
+    uint8_t space[ENV_KEY_BYTES_MAX], item[256];
+    const struct bytes env_key = env_key_make(ENV_KEY_ROW, bytes_of("k"), space);
+    const struct bytes row = buf_bytes(kv_fake_find(fixture.table, env_key));
+    const size_t item_bytes = snapshot_item_bytes(env_key, row);
+    cr_assert_leq(item_bytes, sizeof item);
+    snapshot_item_write(item, env_key, row);
+    (void)delete ();
+    cr_assert_eq(count_changes(), 2);
+
+    cr_assert_eq(delete ().status, KV_NOT_FOUND);
+    cr_assert_eq(count_changes(), 0);
+
+    const struct command load = {.type = COMMAND_LOAD,
+                                 .condition_revision = fixture.state.group.revision,
+                                 .value = bytes_make(item, item_bytes)};
+    cr_assert_eq(kv_fixture_do(&fixture, &load).status, KV_CREATED);
+    cr_assert_eq(count_changes(), 1);
+}
+
+Test(kv_state, the_changed_keys_are_unknown_above_their_limit_and_after_a_new_table)
+{
+    const int count_max = KV_CHANGED_KEYS_BYTES_MAX / (sizeof(uint32_t) + 1);
+    (void)count_changes();
+    for (int count = count_max; count <= count_max + 1; count++) {
+        for (int i = 0; i < count; i++) (void)put("", "v");
+        cr_assert_eq(count_changes(), count == count_max ? count : -1);
+    }
+
+    const struct group_state state = fixture.state.group;
+    kv_state_deinit(&fixture.state);
+    kv_state_init(&fixture.state, &state);
+    (void)put("", "v");
+    cr_assert_eq(count_changes(), -1);
 }
