@@ -62,6 +62,7 @@ libhttp_a_SOURCES += \
     src/http/exchange/shared.c \
     src/http/exchange/stream.c \
     src/http/exchange/token_cache.c \
+    src/http/exchange/token_index.c \
     src/http/exchange/write.c
 
 libhttp_a_SOURCES += \

@@ -200,7 +200,7 @@ tests_unit_test_net_LDADD = libnet.a libstore.a libwire.a libsecurity.a libbase.
 # ---- http ----
 check_PROGRAMS += tests/unit/test_http
 tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_access.c \
-    tests/fuzz/fuzz_http.c tests/unit/http/fake_node.c \
+    tests/fuzz/fuzz_http.c tests/unit/http/fake_node.c tests/unit/http/test_token_cache.c \
     tests/unit/http/http_client.c tests/unit/http/test_http_causal.c \
     tests/unit/http/test_http_connection.c tests/unit/http/test_http_failure.c \
     tests/unit/http/test_http_faults.c tests/unit/http/test_http_head.c \

@@ -360,9 +360,9 @@ static void remove_next_expired(struct exchange *exchange)
         text_add(&change->expired, bytes_make(change->name, strlen(change->name) + 1));
     }
 
-    for (uint32_t i = 0; i < cache->count; i++) {
+    for (uint32_t i = token_cache_seek(cache, bytes_of(change->name)); i < cache->count; i++) {
         const struct stored_token *stored = cache->slots[i].stored;
-        if (!stored_token_has_expired(stored) || strcmp(stored->name, change->name) < 0) continue;
+        if (!stored_token_has_expired(stored)) continue;
         memcpy(change->name, stored->name, sizeof change->name);
         access_remove_token(exchange, stored);
         return;

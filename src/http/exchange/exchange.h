@@ -19,6 +19,7 @@
 #include "renewal.h"
 #include "saturation.h"
 #include "trilith/base/clock.h"
+#include "trilith/base/list.h"
 #include "trilith/net/faults.h"
 #include "trilith/http/http_server.h"
 #include "trilith/net/listener.h"
@@ -170,6 +171,17 @@ struct blocked_name {
     uint64_t revision; /* the revision of the name's row */
 };
 
+#define ROLE_USE_LISTS_COUNT 1024u /* about ROLES_MAX */
+
+/* A mention of a role in the row of a token. The role need not exist. */
+struct role_use {
+    struct bytes name; /* the role's name, in the token's `value` */
+    struct stored_token *token;
+    struct role_use *next;
+    struct role_use *previous;
+};
+TL_LIST(role_uses, role_use);
+
 /* A named access token. The token cache and the requests that use the token hold references. */
 struct stored_token {
     uint32_t refs_count;
@@ -177,8 +189,11 @@ struct stored_token {
     uint16_t tenant;    /* a hash of the name; not 0 */
     struct token token; /* decoded from `value`, into which it points */
     uint64_t revision;  /* the revision of the token's row */
-    /* The same number in all cached tokens that may write the same keys; 0 until it is needed. */
-    uint32_t writes_class;
+    /* The same number in all cached tokens that may write the same keys. It is valid only if it is
+     * above token_cache.stale_class_max. */
+    uint64_t writes_class;
+    uint32_t uses_count; /* the number of `uses` that are in the cache's lists */
+    struct role_use uses[TOKEN_ROLES_MAX];
     size_t value_bytes;
     uint8_t value[];
 };
@@ -206,9 +221,13 @@ struct token_cache {
     uint32_t roles_count;
     struct stored_role **roles; /* sorted by name */
     uint32_t blocked_count;
-    struct blocked_name *blocked; /* sorted by name */
-    uint64_t wait_deadline_ns;    /* the end of TOKENS_WAITING; 0 until the node has a cluster */
-    uint64_t confirmed_ns;        /* the time of the change to TOKENS_CONFIRMED, or 0 */
+    struct blocked_name *blocked;                /* sorted by name */
+    struct role_uses uses[ROLE_USE_LISTS_COUNT]; /* by the hash of the role's name */
+    uint32_t unresolved_count;
+    struct stored_token **unresolved; /* references to the tokens whose roles have changed */
+    uint64_t stale_class_max;         /* a bound on each writes_class from before the last change */
+    uint64_t wait_deadline_ns; /* the end of TOKENS_WAITING; 0 until the node has a cluster */
+    uint64_t confirmed_ns;     /* the time of the change to TOKENS_CONFIRMED, or 0 */
     bool is_reading;
     struct node_read read;
 };
@@ -613,13 +632,27 @@ bool token_cache_confirm(struct http_server *server);
 /* Cancels the read that token_cache_confirm() has started. Call it once the server is closing. */
 void token_cache_cancel(struct http_server *server);
 void token_cache_deinit(struct token_cache *cache);
-/* Reloads the cache if group 0 has applied changes. Returns false if group 0 cannot be read. */
+/* Updates the cache if group 0 has applied changes. Returns false if group 0 cannot be read. */
 bool token_cache_refresh(struct http_server *server);
 /* Refreshes the cache, and returns whether callers can be authenticated with it. */
 bool token_cache_is_ready(struct http_server *server);
 /* Returns whether the request began before the tokens were confirmed. It may then have been judged
  * without the newest users and rights, even if its response comes later, as that of a login. */
 bool exchange_precedes_confirmation(const struct exchange *exchange);
+
+/* ---- token_index.c: the contents of the token cache ---- */
+
+/* Returns a token without rights, with a copy of its row's value, which is not decoded yet. */
+struct stored_token *stored_token_create(struct bytes name, struct bytes value);
+/* These functions add a row that is not in the cache, and remove a row if it is there. The name
+ * must be valid. Call token_cache_settle() after the last of them, before any lookup. */
+void token_cache_add(struct token_cache *cache, enum access_kind kind, struct bytes name,
+                     uint64_t revision, struct bytes value);
+void token_cache_remove(struct token_cache *cache, enum access_kind kind, struct bytes name);
+void token_cache_settle(struct token_cache *cache);
+void token_cache_clear(struct token_cache *cache); /* removes all rows */
+/* Returns the index of the first slot whose name is not below `name`, or the number of slots. */
+uint32_t token_cache_seek(const struct token_cache *cache, struct bytes name);
 /* These functions find a token by a secret text or by its name, and return NULL if there is none.
  * The result is borrowed until the next token_cache_refresh(), and may have expired. *out_earlier
  * is the earlier text that has matched, or NULL for the token's current text. */

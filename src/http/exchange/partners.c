@@ -10,24 +10,26 @@
 #include "exchange.h"
 
 /* Returns the caller's token with its current rights, or NULL if it was removed or may not write.
- * Gives that token and its partners their writes_class. That is done once for each load of the
+ * Gives that token and its partners their writes_class. That is done once after each change of the
  * cache, because the time of a comparison grows with the square of the grants. */
 static const struct stored_token *classify_caller(const struct exchange *exchange)
 {
     const struct token_cache *cache = &exchange->server->tokens;
     const struct stored_token *caller =
         token_cache_find_name(cache, exchange_caller_name(exchange));
-    if (caller == NULL || caller->writes_class != 0) return caller;
+    if (caller == NULL || caller->writes_class > cache->stale_class_max) return caller;
     if (!token_may_write(&caller->token)) return NULL;
 
-    for (uint32_t i = 0, class = 0; i < cache->count; i++) {
+    uint64_t class = 0;
+    for (uint32_t i = 0; i < cache->count; i++) {
         struct stored_token *other = cache->slots[i].stored;
-        if (other->writes_class != 0 || !token_writes_equal(&caller->token, &other->token))
+        if (other->writes_class > cache->stale_class_max ||
+            !token_writes_equal(&caller->token, &other->token))
             continue;
-        if (class == 0) class = i + 1;
+        if (class == 0) class = cache->stale_class_max + i + 1;
         other->writes_class = class;
     }
-    TL_ASSERT(caller->writes_class != 0);
+    TL_ASSERT(caller->writes_class > cache->stale_class_max);
     return caller;
 }
 

@@ -87,6 +87,7 @@ void fake_clear(void)
     buf_release(TL_TAKE(&fake.entry));
     for (uint32_t i = 0; i < fake.rows_count; i++) buf_release(TL_TAKE(&fake.rows[i].row));
     fake.rows_count = 0;
+    buf_release(TL_TAKE(&fake.changed_keys));
     while (fake.tokens_count > 0) buf_release(fake.tokens[--fake.tokens_count].value);
 }
 
@@ -791,6 +792,13 @@ uint64_t node_applied_revision(const struct node *node, raft_group group)
     return fake.applied_revision;
 }
 
+struct buf *node_take_changed_keys(struct node *node, raft_group group)
+{
+    (void)node;
+    TL_ASSERT(group == 0);
+    return TL_TAKE(&fake.changed_keys);
+}
+
 const struct group_state *node_applied_state(const struct node *node, raft_group group)
 {
     static struct group_state state;
@@ -1098,11 +1106,16 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     if (access_key_split(page->range.prefix, &name) != ACCESS_KINDS_COUNT) {
         for (const struct fake_token *row = fake.tokens; row < fake.tokens + fake.tokens_count;
              row++) {
-            if (!bytes_have_prefix(bytes_of(row->key), page->range.prefix)) continue;
-            page->on_row(page->context, bytes_of(row->key), &(struct row_header){.revision = 7},
+            const struct bytes key = bytes_of(row->key);
+            if (row->value == NULL || !bytes_have_prefix(key, page->range.prefix) ||
+                !bytes_are_within(key, page->range.start, page->range.end)) {
+                continue;
+            }
+            fake.token_reads_count++;
+            page->on_row(page->context, key, &(struct row_header){.revision = 7},
                          buf_bytes(row->value));
         }
-        return TL_OK;
+        return fake.tokens_err;
     }
     fake.scans_count++;
     page->rows_count = 0;

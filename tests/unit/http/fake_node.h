@@ -34,7 +34,7 @@ struct fake_row {
 /* A stored access token, which is a row of Raft group 0. */
 struct fake_token {
     const char *key;
-    struct buf *value; /* the encoded token, owned by the fake node */
+    struct buf *value; /* the encoded token, owned by the fake node; NULL if it is deleted */
 };
 
 struct fake_node {
@@ -84,7 +84,10 @@ struct fake_node {
     uint32_t scan_rows_per_view;
     bool scan_is_endless; /* whether scans repeat the last key forever */
     uint32_t tokens_count;
-    struct fake_token tokens[8]; /* the stored access tokens, sorted by key */
+    struct fake_token tokens[256]; /* the stored access tokens, sorted by key */
+    struct buf *changed_keys;      /* the next result of node_take_changed_keys(); owned */
+    enum tl_err tokens_err;        /* the result of each scan of the tokens */
+    uint32_t token_reads_count;    /* the rows that these scans have read */
     struct node_status status;
     struct node_group_status group; /* the status reported for every Raft group */
     /* The shard of each tablet, indexed by Raft group and set by fake_shard(). */
