@@ -78,7 +78,7 @@ struct snapshot {
 static bool sort_lease(struct snapshot *snapshot, uint64_t id, uint64_t ttl_s)
 {
     snapshot->leases_count++;
-    return disk_sort_add(&snapshot->leases, id, bytes_make(&ttl_s, sizeof ttl_s));
+    return disk_sort_add_numbered(&snapshot->leases, id, bytes_make(&ttl_s, sizeof ttl_s));
 }
 
 static bool read_row(struct snapshot *snapshot, struct bytes key, struct bytes row)
@@ -102,7 +102,8 @@ static bool read_row(struct snapshot *snapshot, struct bytes key, struct bytes r
     strbuf_add(&snapshot->record, bytes_make(&head, sizeof head));
     strbuf_add(&snapshot->record, key);
     strbuf_add(&snapshot->record, row_value(row, &header));
-    return disk_sort_add(&snapshot->keys, header.revision, strbuf_bytes(&snapshot->record));
+    return disk_sort_add_numbered(&snapshot->keys, header.revision,
+                                  strbuf_bytes(&snapshot->record));
 }
 
 /* Returns whether a lease may keep its id. etcd 3.4 loads only ids from 0 to 2^63 - 2 when it
@@ -225,9 +226,10 @@ static uint64_t lease_of(const struct snapshot *snapshot, const struct key_head 
     return found != NULL ? found->new_id : head->lease;
 }
 
-static bool add_key(void *context, uint64_t revision, struct bytes record)
+static bool add_key(void *context, struct bytes sort_key, struct bytes record)
 {
     struct snapshot *snapshot = context;
+    const uint64_t revision = get_u64_be(sort_key.data);
     struct key_head head;
     memcpy(&head, record.data, sizeof head);
     const struct bytes key = bytes_make(record.data + sizeof head, head.key_bytes);
@@ -248,14 +250,12 @@ static bool add_key(void *context, uint64_t revision, struct bytes record)
     return add_message(snapshot, revision_key_make(revision, number, space), &pair.base);
 }
 
-static bool add_lease(void *context, uint64_t id, struct bytes record)
+static bool add_lease(void *context, struct bytes id, struct bytes record)
 {
     Etcd__StoredLease lease = ETCD__STORED_LEASE__INIT;
-    lease.id = (int64_t)id;
+    lease.id = (int64_t)get_u64_be(id.data);
     memcpy(&lease.ttl, record.data, sizeof lease.ttl);
-    uint8_t key[sizeof id];
-    put_u64_be(key, id);
-    return add_message(context, bytes_make(key, sizeof key), &lease.base);
+    return add_message(context, id, &lease.base);
 }
 
 static bool fill_buckets(void *context, struct bolt_file *bolt)
