@@ -56,7 +56,7 @@ libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/import.c src/
     src/trilith/export/import_row.h src/trilith/export/import_format.c src/trilith/export/import_format.h
 libcli_a_SOURCES += src/trilith/export/export_etcd.c src/trilith/export/export_etcd.h \
     src/trilith/export/bolt_file.c src/trilith/export/bolt_file.h src/trilith/export/disk_sort.c \
-    src/trilith/export/disk_sort.h
+    src/trilith/export/disk_sort.h src/trilith/export/import_order.c src/trilith/export/import_order.h
 libcli_a_SOURCES += src/trilith/export/export_versions.c src/trilith/export/export_versions.h
 libcli_a_SOURCES += src/trilith/versions/changes.c src/trilith/versions/indexes.c src/trilith/versions/indexes.h \
     src/trilith/versions/keep.c src/trilith/versions/key_history.c src/trilith/versions/key_history.h \

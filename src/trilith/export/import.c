@@ -2,7 +2,8 @@
  *
  * The input is read twice. The first pass only checks that all of it is in one format, because rows
  * that are read in the wrong format would replace values, and the evidence may be in the last line.
- * It also copies a pipe to a temporary file, for the second pass.
+ * It also copies a pipe to a temporary file, for the second pass. If the first pass finds that the
+ * keys are scattered, the second pass sorts the rows before any is written (import_order.h).
  *
  * The rows of one tablet are collected, and written by one transaction:
  *
@@ -40,6 +41,7 @@
 #include <unistd.h>
 
 #include "import_input.h"
+#include "import_order.h"
 #include "../common/output_file.h"
 #include "../common/report.h"
 #include "../common/retry.h"
@@ -82,7 +84,10 @@ struct job {
 struct import {
     struct cli *cli;
     struct import_input input;
-    const char *name; /* the input's name, for messages */
+    struct import_order order;
+    uint64_t sorted_count; /* the rows in `order` */
+    bool has_sort_failed;  /* true if not all of these rows were submitted */
+    const char *name;      /* the input's name, for messages */
     bool is_sharded;
     uint64_t file_bytes; /* the input's size; 0 if unknown */
     _Atomic uint64_t created_count;
@@ -534,23 +539,27 @@ static bool is_being_written(const struct import *import, uint64_t key_hash)
     return false;
 }
 
-/* Adds a row to its tablet's batch, which takes ownership. Submits the batch first if the row does
- * not fit, or if the batch has the key, because a transaction can write a key only once. */
-static void add_row(struct import *import, struct import_row *row)
+/* Applies --leased and --prefix to a row. Returns false, after it has cleared the row, if the row
+ * is not to be written. */
+static bool prepare_row(struct import *import, struct import_row *row)
 {
     if (row->is_leased && import->cli->options->leased == CLI_LEASED_SKIP) {
         import_row_clear(row);
-        return;
+        return false;
     }
     const struct bytes prefix =
         bytes_make(import->cli->options->scan.prefix, import->cli->options->scan.prefix_bytes);
     uint64_t position = row->position;
     char reason[IMPORT_REASON_BYTES];
-    if (prefix.count > 0 && !import_row_add_prefix(row, prefix, reason)) {
-        refuse(import, position, reason);
-        return;
-    }
+    if (prefix.count == 0 || import_row_add_prefix(row, prefix, reason)) return true;
+    refuse(import, position, reason);
+    return false;
+}
 
+/* Adds a row to its tablet's batch, which takes ownership. Submits the batch first if the row does
+ * not fit, or if the batch has the key, because a transaction can write a key only once. */
+static void add_row(struct import *import, struct import_row *row)
+{
     struct bytes key = key_of(row);
     uint64_t key_hash = hash_checksum(key);
     struct batch *batch = &import->batches[import->is_sharded ? tablet_of_key(key) - 1 : 0];
@@ -683,7 +692,10 @@ static bool check_input(struct import *import, FILE *in, FILE *copy)
     do {
         struct import_row row;
         step = import_input_next(&import->input, &row, reason);
-        if (step == IMPORT_STEP_ROW) import_row_clear(&row);
+        if (step == IMPORT_STEP_ROW) {
+            import_order_survey(&import->order, &row);
+            import_row_clear(&row);
+        }
         draw_progress(import);
     } while ((step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED) &&
              (copy == NULL || ferror(copy) == 0));
@@ -697,19 +709,54 @@ static bool check_input(struct import *import, FILE *in, FILE *copy)
     return false;
 }
 
+/* Passes a row to the sort or to its batch, and takes ownership. Returns false if the sort has
+ * failed. */
+static bool forward_row(struct import *import, struct import_row *row)
+{
+    if (!prepare_row(import, row)) return true;
+    if (!import_order_is_scattered(&import->order)) {
+        add_row(import, row);
+        return true;
+    }
+
+    bool is_added = import_order_add(&import->order, row);
+    import->sorted_count++;
+    import_row_clear(row);
+    return is_added;
+}
+
+static bool add_sorted_row(void *context, struct import_row *row)
+{
+    struct import *import = context;
+    add_row(import, row);
+    (void)progress_draw(&import->progress, done_count(import), import->sorted_count);
+    return !is_ending(import);
+}
+
 /* Submits all rows, and waits until they are written or the import has ended. Returns whether the
  * input was intact. */
 static bool import_rows(struct import *import)
 {
+    bool is_scattered = import_order_is_scattered(&import->order);
+    import->progress = progress_begin(0, "%s", is_scattered ? "sort" : "import");
+    bool is_ok = true;
     enum import_step step;
     char reason[IMPORT_REASON_BYTES];
     do {
         struct import_row row;
         step = import_input_next(&import->input, &row, reason);
-        if (step == IMPORT_STEP_ROW) add_row(import, &row);
+        if (step == IMPORT_STEP_ROW) is_ok = forward_row(import, &row);
         if (step == IMPORT_STEP_REFUSED) refuse(import, import->input.position, reason);
         draw_progress(import);
-    } while (!is_ending(import) && (step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED));
+    } while (is_ok && !is_ending(import) &&
+             (step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED));
+
+    if (is_scattered && step == IMPORT_STEP_END && !is_ending(import)) {
+        progress_clear(&import->progress);
+        import->progress = progress_begin(0, "import");
+        is_ok = import_order_read(&import->order, add_sorted_row, import);
+    }
+    import->has_sort_failed = !is_ok;
 
     /* If the import is ending, these jobs only free their rows. */
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) submit(import, &import->batches[i]);
@@ -784,7 +831,6 @@ static int write_input(struct import *import, FILE *in)
     struct trilith_client *clients[REQUESTS_MAX];
     for (uint32_t i = 0; i < REQUESTS_MAX; i++) clients[i] = create_client(import->cli);
     import->pool = client_pool_create(clients, REQUESTS_MAX, run_job, import);
-    import->progress = progress_begin(0, "import");
     import->is_slow = true; /* The first batch goes alone, to show the cluster's speed. */
     begin_input(import, in, NULL);
     cli_postpone_signals();
@@ -793,7 +839,7 @@ static int write_input(struct import *import, FILE *in)
     bool is_complete = import->pool != NULL && import_rows(import);
     if (import->pool == NULL) {
         (void)fprintf(stderr, "trilith: import: threads cannot be created\n");
-    } else if (is_ending(import)) {
+    } else if (is_ending(import) || import->has_sort_failed) {
         code = report_failure(import);
     } else {
         print_summary(import);
@@ -871,6 +917,7 @@ int cli_import(struct cli *cli)
         code = run(import, in);
     }
 
+    import_order_clear(&import->order);
     free(import);
     json_decref(cluster);
     if (!is_stdin) (void)fclose(in); /* The file was only read. */

@@ -344,7 +344,7 @@ def test_suggested_conversions_work(new_cluster):
     assert trilith(cluster.nodes, "scan").stdout == b"a\t1\nc\t3\n"
 
 
-def test_only_a_pipe_needs_a_temporary_file(cluster):
+def test_a_pipe_needs_a_temporary_file_but_an_export_file_does_not(cluster):
     text, path = b'{"key":"piped","value":"v"}\n{"keys":1}\n', os.path.join(cluster.dir, "piped")
     env = {**os.environ, "TMPDIR": "/nowhere"}
     done = run_trilith(cluster.nodes, "import", "-", input=text, env=env)

@@ -6,6 +6,7 @@ waits GRACE_S for it, so a slow machine can only hide a bug.
 
 import contextlib
 import json
+import random
 import signal
 import subprocess
 import threading
@@ -197,3 +198,91 @@ def test_batches_do_not_return_to_an_endpoint_that_has_failed():
             done = run_import([failed, node], batches(3), *PATIENT)
     assert done.returncode == 0 and len(node.rows) == 3 * BATCH, done
     assert "/v1/txn" not in [path for _, path, _ in failed.asked]
+
+
+# ---- scattered keys ----
+
+
+class Recorder(Store):
+    """A Store that keeps the keys of each transaction that has written."""
+
+    def __init__(self, mode="unsharded"):
+        self.written = []
+        super().__init__(lambda *_: None, mode)
+
+    def execute(self, txn):
+        response = super().execute(txn)
+        if response == {"succeeded": True}:
+            self.written.append([put["key"] for put in txn["then"]])
+        return response
+
+
+def scattered(count, value="1", tags=("",)):
+    rows = [{"key": f"{tags[i % len(tags)]}{i:06}", "value": value} for i in range(count)]
+    random.Random(count).shuffle(rows)
+    return rows
+
+
+# The fake node reads each value as a number. 48 batches of these fill more than a run of the sort.
+LONG = "1".ljust(3000)
+
+
+@pytest.mark.parametrize(
+    "mode, tags, value",
+    [("unsharded", ("",), "1"), ("unsharded", ("",), LONG), ("sharded", ("{a}", "{b}"), "1")],
+    ids=["in_memory", "on_disk", "sharded"],
+)
+def test_scattered_keys_are_written_in_full_batches_of_neighbors(mode, tags, value):
+    rows = scattered(48 * BATCH, value, tags)
+    rows[5]["value"] = "1".ljust(
+        40000
+    )  # larger than the part of a run that the sort keeps in memory
+    with contextlib.closing(Recorder(mode)) as node:
+        done = run_import([node], rows, *PATIENT)
+    assert done.returncode == 0, done
+    keys = sorted(row["key"] for row in rows)
+    assert sorted(node.written) == [keys[i : i + BATCH] for i in range(0, len(keys), BATCH)]
+    assert all(node.rows[row["key"]]["value"] == row["value"] for row in rows)
+
+
+@pytest.mark.parametrize("options, winner", [((), "3"), (("--if-absent",), "1")])
+def test_repeated_scattered_keys_keep_their_order_and_share_batches(options, winner):
+    count = 48 * BATCH
+    rows = [row for value in "123" for row in scattered(count, value.ljust(len(LONG)))]
+    with contextlib.closing(Recorder()) as node:
+        done = run_import([node], rows, *PATIENT, "-o", "json", *options)
+    assert done.returncode == 0, done
+    assert {row["value"].strip() for row in node.rows.values()} == {winner}
+    assert {len(keys) for keys in node.written} == {BATCH}
+    counts = json.loads(done.stdout)
+    assert (counts["created"], counts["kept" if options else "replaced"]) == (count, 2 * count)
+
+
+def test_sorted_rows_keep_their_line_numbers_prefix_and_members():
+    rows = scattered(BATCH)
+    rows[10] = {"key": "k" * 4096, "value": "1"}  # too long only with the prefix
+    rows[20]["value"] = "2"
+    rows[30].update(ttl=60, content_type="text/plain")
+
+    class Refuser(Recorder):
+        def execute(self, txn):
+            is_bad = any(put["value"] == "2" for put in txn["then"])
+            return error(400, "bad_request") if is_bad else super().execute(txn)
+
+    with contextlib.closing(Refuser()) as node:
+        done = run_import([node], rows, *PATIENT, "--prefix", "p/")
+    assert done.returncode == 1 and len(node.rows) == BATCH - 2, done
+    assert "line 11: the key with" in done.stderr and "line 21: bad_request" in done.stderr, done
+    key = "p/" + rows[30]["key"]
+    assert {**rows[30], "key": key}.items() <= node.rows[key].items()
+
+
+def test_only_a_large_scattered_file_needs_a_temporary_file(tmp_path):
+    path, rows = tmp_path / "export", scattered(48 * BATCH, LONG)
+    words = *PATIENT, "import", "--temp-dir", tmp_path / "absent", path
+    for given, code in ((rows, 1), (rows[:BATCH], 0), (sorted(rows, key=lambda r: r["key"]), 0)):
+        path.write_text(export_of(given))
+        with contextlib.closing(Recorder()) as node:
+            done = run_trilith([node], *words, text=True)
+        assert (done.returncode, len(node.rows)) == (code, 0 if code else len(given)), done
+        assert ("--temp-dir" in done.stderr and " 0 keys are written" in done.stderr) == bool(code)
