@@ -149,7 +149,6 @@ enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct
 
     digest_remove(&group->rows_digest, row_element(key, old->row));
     add_event(apply, key, bytes_make(NULL, 0), old, is_expired);
-    kv_row_note_change(apply, key);
     if (apply->deletions != NULL) {
         history_add(apply->deletions, &(struct event){.revision = apply->revision, .key = key});
     }
@@ -157,6 +156,7 @@ enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct
 
     uint8_t buffer[ENV_KEY_BYTES_MAX];
     kv_table_delete(apply->table, apply->index, env_key_make(ENV_KEY_ROW, key, buffer));
+    kv_row_note_change(apply, key);
     group->rows_count--;
     group->revision = apply->revision;
     apply->expired_count += is_expired;

@@ -69,7 +69,7 @@ static enum tl_err read_key(struct token_cache *cache, struct view_reader *reade
     return read_range(cache, reader, range, out_fault);
 }
 
-/* Reads the rows that have changed, or all rows if the cache is empty or the changes are unknown. */
+/* Reads the changed rows, or all rows if the cache is not loaded or the changes are unknown. */
 static enum tl_err read_changes(struct http_server *server, struct view_reader *reader,
                                 struct tl_fault *out_fault)
 {

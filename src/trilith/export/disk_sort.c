@@ -159,7 +159,7 @@ static bool move_to(const struct disk_sort *sort, struct cursor *cursor, uint64_
     return read_at(sort, offset, cursor->window, cursor->window_end - offset);
 }
 
-/* Of two equal keys, that of the earlier run comes first. */
+/* Returns whether the next item of `a` comes first. With equal keys, the earlier run does. */
 static bool precedes(const struct cursor *a, const struct cursor *b)
 {
     int order = bytes_compare(key_of(next_item(a)), key_of(next_item(b)));
