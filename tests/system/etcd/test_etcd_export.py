@@ -306,7 +306,8 @@ def test_unsuitable_sources_are_refused(new_cluster):
     cluster = new_cluster(1)
     node, path = cluster.leader(), os.path.join(cluster.dir, "backup")
     with Grpc(node) as old:
-        put_all(old, [b"key/%04d" % number for number in range(3000)], bytes(1000))
+        # Only a sort of more than 16 MiB needs a temporary file.
+        put_all(old, [b"key/%04d" % number for number in range(3000)], bytes(6000))
     expect(0, "Saved", [node], "backup", path)
     for option in "--prefix=a", "--start=a", "--end=a", "--consistency=local":
         refused(cluster, 2, "exclude each other", option)
