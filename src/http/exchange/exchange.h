@@ -158,9 +158,9 @@ struct http_traffic {
 
 /* A named role. The token cache and the tokens that have the role hold references. */
 struct stored_role {
+    struct role role; /* decoded from `value`, into which it points */
     uint32_t refs_count;
     char name[TOKEN_NAME_BYTES_MAX + 1];
-    struct role role;  /* decoded from `value`, into which it points */
     uint64_t revision; /* the revision of the role's row */
     size_t value_bytes;
     uint8_t value[];

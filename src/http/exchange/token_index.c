@@ -34,10 +34,11 @@ struct stored_token *stored_token_create(struct bytes name, struct bytes value)
     return stored;
 }
 
+_Static_assert(offsetof(struct stored_role, role) == 0, "the role is the first member");
+
 static struct stored_role *role_at(const struct stored_token *stored, uint32_t index)
 {
-    return TL_CONTAINER_OF((struct role *)stored->token.roles[index].role, struct stored_role,
-                           role);
+    return (struct stored_role *)stored->token.roles[index].role;
 }
 
 static void release_role(struct stored_role *stored)
