@@ -11,6 +11,8 @@ EXTRA_DIST += bench/client_javascript.mjs bench/client_javascript.py bench/clien
     bench/compare_history.py bench/memory.py bench/rest.py bench/client_overload.mjs bench/client_overload.py
 EXTRA_DIST += bench/chart.py bench/configuration.py bench/import.py bench/pauses.py bench/versions.py
 EXTRA_DIST += bench/counts.py
+EXTRA_DIST += bench/chart.py bench/configuration.py bench/import.py bench/pauses.py bench/roles.py \
+    bench/versions.py
 
 # ---- counted costs ----
 # This program needs the headers of Valgrind, so only `scripts/test cost` builds it.
