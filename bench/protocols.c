@@ -256,7 +256,7 @@ static char *write_batch(char *out, const struct load_settings *settings, struct
 {
     uint64_t keys[LOAD_BATCH_KEYS];
     for (uint32_t count = 0; count < LOAD_BATCH_KEYS;) {
-        keys[count] = prng_below(prng, settings->keys_count);
+        keys[count] = load_draw_key(settings, prng);
         uint32_t first = 0;
         while (keys[first] != keys[count]) first++;
         if (first < count) continue;

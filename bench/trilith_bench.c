@@ -19,7 +19,8 @@ enum {
     OPTION_CLIENT_CERT,
     OPTION_CLIENT_KEY,
     OPTION_NO_ROUTING,
-    OPTION_RATE
+    OPTION_RATE,
+    OPTION_SKEWED
 };
 
 struct arguments {
@@ -33,7 +34,9 @@ static const struct argp_option options[] = {
     {"connections", 'c', "N", 0, "keep-alive connections, one request each (64)", 0},
     {"seconds", 's', "N", 0, "measured time, after one second of warm-up (10)", 0},
     {"rate", OPTION_RATE, "N", 0, "requests a second; latencies count from the scheduled times", 0},
-    {"keys", 'k', "N", 0, "uniform keys (100000)", 0},
+    {"keys", 'k', "N", 0, "number of keys (100000)", 0},
+    {"skewed", OPTION_SKEWED, NULL, 0,
+     "draw keys by Zipf's law, not uniformly; the hot keys are scattered over all keys", 0},
     {"value-bytes", 'v', "N", 0, "size of values (256)", 0},
     {"mode", 'm', "MODE", 0,
      "put (the default), get, mixed, transfer, tagged-transfer, count, page or batch", 0},
@@ -163,6 +166,9 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
         break;
     case OPTION_NO_ROUTING:
         settings->is_unrouted = true;
+        break;
+    case OPTION_SKEWED:
+        settings->is_skewed = true;
         break;
     case OPTION_RATE:
         settings->rate = parse_count(state, text, LOAD_RATE_MAX);

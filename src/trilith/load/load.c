@@ -5,7 +5,7 @@
  *
  * A request that is sent again keeps its idempotency key and its sequence number.
  *
- * With routing, the key is chosen first, so that the keys stay uniform however fast each leader is.
+ * With routing, the key is chosen first, so that the speed of a node does not bias the keys.
  * If another node leads the key, the connection becomes idle, and an idle connection to that node,
  * or a new one, takes over. So the number of busy connections does not change.
  */
@@ -292,6 +292,40 @@ static struct connection *hand_over(struct connection *c, struct target *target)
     return next;
 }
 
+/* ---- keys ---- */
+
+/* Returns a rank in 1 to `count` with a probability that is proportional to 1 / rank. Each of the
+ * `bits` ranges [2^n, 2^(n+1)) is equally likely, and rejections correct the shape within it. */
+static uint64_t draw_rank(struct prng *prng, uint64_t count, unsigned bits)
+{
+    for (;;) {
+        uint64_t first = 1ull << prng_below(prng, bits);
+        uint64_t rank = first + prng_below(prng, first);
+        if (rank <= count && prng_below(prng, rank) < first) return rank;
+    }
+}
+
+/* Returns the image of `key` under a fixed permutation of the keys below `count`. Each step
+ * permutes the numbers of `bits` bits, so the walk returns to the range of the keys. */
+static uint64_t scatter_key(uint64_t key, uint64_t count, unsigned bits)
+{
+    do {
+        for (unsigned round = 0; round < 3; round++) {
+            key = (key + 1) * 0x9e3779b97f4a7c15ull % (1ull << bits);
+            key ^= key >> (bits / 2 + 1);
+        }
+    } while (key >= count);
+    return key;
+}
+
+uint64_t load_draw_key(const struct load_settings *settings, struct prng *prng)
+{
+    uint32_t count = settings->keys_count;
+    if (!settings->is_skewed) return prng_below(prng, count);
+    unsigned bits = 32u - (unsigned)__builtin_clz(count);
+    return scatter_key(draw_rank(prng, count, bits) - 1, count, bits);
+}
+
 /* ---- requests ---- */
 
 static void use_credentials(void)
@@ -365,8 +399,7 @@ static void choose_idempotency_key(struct connection *c)
 static struct bytes write_transfer(const struct connection *c, char space[TRANSFER_BYTES_MAX])
 {
     const struct load_settings *settings = bench.settings;
-    uint64_t other =
-        c->mode == LOAD_TRANSFER ? prng_below(&bench.prng, settings->keys_count) : c->key;
+    uint64_t other = c->mode == LOAD_TRANSFER ? load_draw_key(settings, &bench.prng) : c->key;
     int count = snprintf(space, TRANSFER_BYTES_MAX,
                          "{\"then\":[{\"op\":\"incr\",\"key\":\"{%s%010" PRIu64 "}a\",\"by\":-1},"
                          "{\"op\":\"incr\",\"key\":\"{%s%010" PRIu64 "}b\"}]}",
@@ -457,7 +490,7 @@ static bool choose_request(struct connection *c)
     if (settings->is_once) {
         if (!choose_next_key(c)) return false;
     } else {
-        c->key = prng_below(&bench.prng, settings->keys_count);
+        c->key = load_draw_key(settings, &bench.prng);
     }
     c->mode = settings->mode;
     if (c->mode == LOAD_MIXED) c->mode = prng_chance(&bench.prng, 500000) ? LOAD_PUT : LOAD_GET;

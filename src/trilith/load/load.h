@@ -16,6 +16,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "trilith/base/prng.h"
 #include "trilith/client.h"
 
 #define LOAD_CONNECTIONS_MAX 1000u /* the usual limit of a process is 1,024 files */
@@ -69,6 +70,7 @@ struct load_settings {
     enum load_idempotency idempotency;
     const struct load_family *family;
     bool is_once;      /* true to request each key in order until it succeeds, not random keys */
+    bool is_skewed;    /* true if random keys follow Zipf's law; see load_draw_key() */
     bool is_unrouted;  /* true to send all requests to the targets, not to the leaders */
     const char *query; /* the query string that is appended to each request's path */
     uint64_t seed;
@@ -101,6 +103,9 @@ struct load_result {
     char denial[TRILITH_MESSAGE_BYTES];
 };
 
+/* Returns the number of a random key. With is_skewed, the n-th hottest key is drawn 1 / n times as
+ * often as the hottest. The hot keys are scattered over all keys, and do not depend on the seed. */
+uint64_t load_draw_key(const struct load_settings *settings, struct prng *prng);
 /* Runs the load. Returns false if it was aborted because too many connections failed, or if the
  * result has a denial. Exits if memory or sockets run out, or a target cannot be resolved. */
 bool load_run(const struct load_settings *settings, struct load_result *out_result);
