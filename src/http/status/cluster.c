@@ -1,5 +1,5 @@
 /* cluster.c - GET /v1/cluster: the members, shards and groups known to this node, and the number of
- * nodes that may still fail. GET /v1/tablets: the leader and the load of each tablet. */
+ * nodes that may still fail. GET /v1/tablets: the replicas and the load of each tablet. */
 
 #include "status.h"
 
@@ -315,6 +315,7 @@ json_t *tablets_describe(const struct http_server *server)
         json_put_u64(object, "shard", tablet->shard);
         json_put_string(object, "leader",
                         tablet->has_quorum ? describe_address(server, tablet->leader) : NULL);
+        json_put_addresses(object, "replicas", server, tablet->replicas, tablet->replicas_count);
         json_put_known(object, "keys", tablet->has_sizes ? tablet->rows_count : UINT64_MAX);
         json_put_known(object, "bytes", tablet->has_sizes ? tablet->bytes : UINT64_MAX);
         json_put_u64(object, "reads_per_s", tablet->reads_per_s);

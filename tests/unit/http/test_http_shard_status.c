@@ -195,6 +195,7 @@ Test(http_shard_status, each_tablet_has_its_leader_and_counts_each_request_once)
     expect(tablet_at(10), "tablet", "10");
     expect(tablet_at(10), "shard", "3");
     expect(tablet_at(10), "leader", "\"two.test:8082\"");
+    expect(tablet_at(10), "replicas", "[\"two.test:8082\"]");
     expect(tablet_at(10), "keys", "10");
     expect(tablet_at(10), "reads_per_s", "1");
     expect(tablet_at(10), "writes_per_s", "2");
