@@ -1894,7 +1894,7 @@ paths:
     get:
       operationId: listTablets
       tags: [node]
-      summary: Returns the leader, the size and the load of each tablet, as known to this node
+      summary: Returns the leader, the replicas, the size and the load of each tablet, as known to this node
       description: |
         A key is in tablet 1 + floor(h * 24 / 2^64), where h is the low 64 bits of XXH3-128 of the key, or of
         its tag. The tag is the text between the first { and the next }, if that text is not empty.
@@ -1915,11 +1915,12 @@ paths:
                     description: Tablets 1 to 24 in order; empty without shards, and until the cluster has formed
                     items:
                       type: object
-                      required: [tablet, shard, leader, keys, bytes, reads_per_s, writes_per_s]
+                      required: [tablet, shard, leader, replicas, keys, bytes, reads_per_s, writes_per_s]
                       properties:
                         tablet: {type: integer}
                         shard: {type: integer}
                         leader: {type: string, nullable: true, description: HOST:PORT; null if no leader with a quorum is known}
+                        replicas: {type: array, items: {type: string}, description: The HOST:PORT of each node that is meant to store the tablet}
                         keys: {type: integer, format: int64, nullable: true}
                         bytes: {type: integer, format: int64, nullable: true}
                         reads_per_s: {type: integer, description: Recent reads of single keys on all nodes}

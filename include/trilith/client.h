@@ -169,7 +169,10 @@ void trilith_client_set_resolve_timeout(struct trilith_client *client, uint32_t 
  * endpoints. If a leader fails or cannot be reached, the request goes to the endpoints, and that
  * address is not used for up to ten minutes. A leader gets TLS if the endpoint does, and must then
  * have a certificate for its address. A client that sends a token without TLS, or makes single
- * attempts, does not route. */
+ * attempts, does not route.
+ *
+ * If other threads of the process have gets in flight at the leader, a get may go to a follower
+ * instead. It is still linearizable, and goes to the leader if the follower fails or is slow. */
 void trilith_client_set_routing(struct trilith_client *client, bool is_on);
 
 /* Makes the client send each request only once, to the endpoint that responded last, or to the

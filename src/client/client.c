@@ -20,8 +20,8 @@
  * tried, but the request fails at once when all endpoints have such an error. Once TLS has worked
  * for a client, such errors count as an outage instead.
  *
- * A request for a key may first be sent directly to the Raft leader of the key's tablet
- * (partition). If that attempt fails, the request goes to the endpoints as usual.
+ * A request for a key may first be sent directly to a replica of the key's tablet (partition); see
+ * client_direct.c. If that attempt fails, the request goes to the endpoints as usual.
  */
 
 #include <curl/curl.h>
@@ -59,38 +59,11 @@
 #define RENEWAL_MS_MIN 500u /* minimum timeout of one attempt to renew a lease or a lock */
 /* Replaces RENEWAL_MS_MIN if there is only one endpoint, whose node may merely be slow. */
 #define RENEWAL_SINGLE_MS_MIN 1000u
-#define CHECK_MS_MAX 1000u /* timeout for resolving a leader's name and reading its cluster id */
 /* Idle timeout of an attempt sent directly to a leader instead of to a configured endpoint. */
 #define ROUTED_IDLE_S_MAX 2u
 #define UNSENT_BYTES_MAX 32768 /* the part of an upload that may wait in the kernel */
 #define NAME_SHARES_MAX 3u /* the number of a name's addresses among which a timeout is divided */
 #define KEPT_MS_MAX 60000u /* less than the time after which libcurl replaces an idle connection */
-
-/* An endpoint or a leader, with the cache of its addresses. */
-struct target {
-    const char *endpoint;
-    struct client_names *names;
-    uint32_t index; /* the index in `names` */
-};
-
-/* The arguments and the deadline of one request. */
-struct request {
-    const char *method;
-    const char *path;
-    const void *body;
-    size_t body_bytes;
-    struct curl_slist *headers; /* the caller's headers plus those that the library adds */
-    bool is_write;
-    bool is_renewal; /* true for a lease or lock renewal, which is safe to repeat */
-    bool is_once;    /* true for a write without an Idempotency-Key, which must not arrive twice */
-    uint32_t idle_s_min; /* the time that a healthy node may need before it responds */
-    uint64_t begin_ms;
-    uint64_t deadline_ms; /* when the request times out; for a stream, when its first data is due */
-    struct client_stream *stream; /* may be NULL */
-    uint32_t tablet; /* the tablet (key partition) whose leader to try first; 0 for none */
-    /* True if this attempt goes directly to a leader, on an already verified connection. */
-    bool is_routed;
-};
 
 /* Returns true if client->node names the only node that may respond, and another has responded. An
  * error without a node name (from authentication or a proxy) does not count as another node. */
@@ -215,20 +188,19 @@ static enum client_verdict classify_transport_error(const struct trilith_client 
     return is_tls_failure ? CLIENT_TLS_FAILED : CLIENT_NOT_EXECUTED;
 }
 
-static bool has_token(const struct trilith_client *client)
+bool client_has_token(const struct trilith_client *client)
 {
     return client->credentials != NULL && client->credentials->token[0] != '\0';
 }
 
-static void response_begin(struct trilith_response *response)
+void client_response_begin(struct trilith_response *response)
 {
     uint32_t attempts_count = response->attempts_count + 1;
     free(response->body);
     *response = (struct trilith_response){.attempts_count = attempts_count};
 }
 
-/* Returns the longest idle timeout at a leader, which leaves half of the time for the endpoints. */
-static uint32_t routed_idle_s(const struct trilith_client *client)
+uint32_t client_routed_idle_s(const struct trilith_client *client)
 {
     uint32_t half_s = client->timeout_ms / 2000;
     return half_s < ROUTED_IDLE_S_MAX ? half_s : ROUTED_IDLE_S_MAX;
@@ -332,7 +304,7 @@ static void set_request(struct trilith_client *client, const struct request *req
     client->idle_ms = client->idle_deadline_ms = 0;
     client->moved_bytes = 0;
 
-    if (has_token(client)) {
+    if (client_has_token(client)) {
         (void)curl_easy_setopt(curl, CURLOPT_HTTPAUTH, CURLAUTH_BEARER);
         (void)curl_easy_setopt(curl, CURLOPT_XOAUTH2_BEARER, client->credentials->token);
     }
@@ -344,7 +316,7 @@ static void set_request(struct trilith_client *client, const struct request *req
     } else if (request->stream == NULL && shares_count(client) > 1) {
         client->idle_ms = (uint64_t)idle_timeout_s(client, request, left_ms) * 1000u;
     }
-    uint64_t routed_ms = request->is_routed ? routed_idle_s(client) * 1000u : 0;
+    uint64_t routed_ms = request->is_routed ? client_routed_idle_s(client) * 1000u : 0;
     if (routed_ms != 0 && (client->idle_ms == 0 || client->idle_ms > routed_ms))
         client->idle_ms = routed_ms;
 
@@ -433,8 +405,7 @@ static enum client_verdict transfer_once(struct trilith_client *client, struct t
     return verdict == CLIENT_NOT_EXECUTED && was_repeated ? CLIENT_MAYBE_EXECUTED : verdict;
 }
 
-/* Sends the request once, to the first address of the target that accepts a connection. */
-static enum client_verdict transfer(struct trilith_client *client, struct target target,
+enum client_verdict client_transfer(struct trilith_client *client, struct target target,
                                     const struct request *request,
                                     struct trilith_response *response)
 {
@@ -486,16 +457,14 @@ static enum client_verdict send_to(struct trilith_client *client, uint32_t index
 {
     const struct target target = {client->endpoints[index], client->names, index};
     enum client_verdict verdict =
-        check_credentials(client, transfer(client, target, request, response));
+        check_credentials(client, client_transfer(client, target, request, response));
     client->is_silent[index] = response->http_status == 0;
     bool is_unavailable = verdict != CLIENT_FINAL && response->http_status >= 500;
     if (is_unavailable && shares_count(client) > client->endpoints_count) drop_connection(client);
     return verdict;
 }
 
-/* Extracts the cluster id from the response, and clears the response. The id is "" if the response
- * has none, or if the node has no cluster yet. */
-static void extract_cluster_id(struct trilith_response *response, char out_id[CLUSTER_ID_BYTES])
+void client_extract_cluster_id(struct trilith_response *response, char out_id[CLUSTER_ID_BYTES])
 {
     json_t *root = json_loadb((const char *)response->body, response->body_bytes, 0, NULL);
     const char *id = json_string_value(json_object_get(root, "cluster_id"));
@@ -519,7 +488,7 @@ static enum client_verdict read_cluster_id(struct trilith_client *client, uint32
     enum client_verdict verdict = send_to(client, index, &request, &status);
     if (verdict != CLIENT_FINAL)
         memcpy(response->message, status.message, sizeof response->message);
-    extract_cluster_id(&status, out_id);
+    client_extract_cluster_id(&status, out_id);
     return verdict;
 }
 
@@ -604,7 +573,7 @@ static enum client_verdict send_to_node(struct trilith_client *client, struct re
         if (same % 2 == 1) drop_connection(client);
         client_names_advance(client->names, client->endpoint);
         memcpy(other, response->node, sizeof other);
-        response_begin(response);
+        client_response_begin(response);
         if (may_be_executed || clock_monotonic_ms() >= request.deadline_ms ||
             client_is_stopped(client))
             break;
@@ -639,7 +608,7 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
     const struct request *request = &limited;
     uint64_t limit_ms = clock_monotonic_ms() + client->attempt_ms;
     if (client->attempt_ms != 0 && limit_ms < limited.deadline_ms) limited.deadline_ms = limit_ms;
-    response_begin(response);
+    client_response_begin(response);
 
     if (!await_endpoint(client, request->deadline_ms)) {
         (void)snprintf(response->message, sizeof response->message, "%s: cannot resolve the name",
@@ -659,119 +628,6 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
     /* Check the cluster id again after a lost connection: another process may have the address. */
     if (response->http_status == 0) client->trusted = ENDPOINTS_MAX;
     return client_cluster_check(client, verdict, response);
-}
-
-/* ---- routing ---- */
-
-static bool uses_tls_now(const struct trilith_client *client)
-{
-    return client_uses_tls(client->endpoints[client->endpoint], client->credentials);
-}
-
-/* Returns whether the request may bypass the endpoints and go directly to a Raft leader. It may not
- * if the access token would go to an address learned without TLS (which could be forged), or if the
- * request is for a lease or lock, whose TTL leaves no time for an extra attempt. */
-static bool may_route(const struct trilith_client *client, const struct request *request)
-{
-    if (request->tablet == 0 || !client->is_routing || client->node[0] != '\0') return false;
-    if (client->is_single_attempt || client->attempt_ms != 0) return false;
-    if (client->checks_cluster && client->endpoint != client->trusted) return false;
-    return uses_tls_now(client) || !has_token(client);
-}
-
-static void learn_leader(struct trilith_client *client, const struct request *request,
-                         const struct trilith_response *response)
-{
-    if (response->leader[0] == '\0' || !may_route(client, request)) return;
-    client_routes_learn(&client->routes, request->tablet, response->leader);
-}
-
-/* Reads the cluster id of the node at `target`. The id is "" after any failure. */
-static void ask_cluster_id(struct trilith_client *client, struct target target,
-                           uint64_t deadline_ms, char out_id[CLUSTER_ID_BYTES])
-{
-    const struct request request = {.method = "GET",
-                                    .path = "/v1/tablets",
-                                    .idle_s_min = CLIENT_IDLE_S_MIN,
-                                    .deadline_ms = deadline_ms};
-    struct trilith_response response = {.attempts_count = 0};
-    (void)transfer(client, target, &request, &response);
-    extract_cluster_id(&response, out_id);
-}
-
-/* Returns whether the node at `target` is in the same cluster as the current endpoint. An address
- * that is internal to the cluster may lead to an unrelated node in the client's network. */
-static bool is_in_cluster(struct trilith_client *client, struct target target, uint64_t deadline_ms)
-{
-    char id[CLUSTER_ID_BYTES];
-    ask_cluster_id(client, target, deadline_ms, id);
-    if (id[0] == '\0') return false;
-    uint32_t own = client->endpoint;
-    char own_id[CLUSTER_ID_BYTES];
-    if (!client_names_await(client->names, &own, deadline_ms)) return false;
-    if (own != client->endpoint) return false;
-    ask_cluster_id(client, (struct target){client->endpoints[own], client->names, own}, deadline_ms,
-                   own_id);
-    return strcmp(id, own_id) == 0;
-}
-
-static enum client_verdict send_to_leader(struct trilith_client *client,
-                                          struct client_leader *leader,
-                                          const struct request *request,
-                                          struct trilith_response *response)
-{
-    char endpoint[sizeof CLIENT_SCHEME_TLS + ENDPOINT_BYTES_MAX];
-    (void)snprintf(endpoint, sizeof endpoint, "%s%s",
-                   uses_tls_now(client) ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN, leader->address);
-
-    uint64_t check_ms = clock_monotonic_ms() + CHECK_MS_MAX;
-    if (check_ms > request->deadline_ms) check_ms = request->deadline_ms;
-    struct target target = {endpoint, leader->names, 0};
-    if (!client_names_await(leader->names, &target.index, check_ms)) return CLIENT_NOT_EXECUTED;
-    if (!leader->is_checked) leader->is_checked = is_in_cluster(client, target, check_ms);
-    if (!leader->is_checked) return CLIENT_NOT_EXECUTED;
-
-    response_begin(response);
-    return transfer(client, target, request, response);
-}
-
-/* Sends the request directly to the cached Raft leader of its key, if any. Unless CLIENT_FINAL is
- * returned, the caller must then try the configured endpoints. */
-static enum client_verdict attempt_routed(struct trilith_client *client,
-                                          const struct request *whole,
-                                          struct trilith_response *response)
-{
-    if (!may_route(client, whole)) return CLIENT_NOT_EXECUTED;
-    uint64_t begin_ms = clock_monotonic_ms();
-    struct client_leader *leader = client_routes_find(&client->routes, whole->tablet, begin_ms);
-    if (leader == NULL) return CLIENT_NOT_EXECUTED;
-
-    struct request request = *whole;
-    request.is_routed = true;
-    request.headers = client_cluster_add_header(client, request.headers);
-    /* libcurl reports idleness only once a second, so a shorter limit has to be a deadline. */
-    if (routed_idle_s(client) == 0) request.deadline_ms = begin_ms + client->timeout_ms / 2;
-    enum client_verdict verdict = send_to_leader(client, leader, &request, response);
-
-    int status = response->http_status;
-    if (status == 0) {
-        uint64_t now_ms = clock_monotonic_ms();
-        client_names_advance(leader->names, 0);
-        client_routes_record_failure(&client->routes, leader, now_ms - begin_ms, now_ms);
-        return verdict == CLIENT_MAYBE_EXECUTED ? verdict : CLIENT_NOT_EXECUTED;
-    }
-
-    /* Let the endpoints retry these errors; this leader may not know a new access token yet. */
-    if (status == 401 || status == 403 || status == 421) verdict = CLIENT_NOT_EXECUTED;
-    verdict = client_cluster_check(client, verdict, response);
-    if (verdict != CLIENT_FINAL) {
-        client->routes.of_tablets[whole->tablet - 1] = NULL;
-        return verdict;
-    }
-
-    client_routes_record_success(&client->routes, leader);
-    learn_leader(client, whole, response);
-    return verdict;
 }
 
 /* ---- retries ---- */
@@ -851,11 +707,10 @@ static void pause_after_round(struct trilith_client *client, const struct trilit
     clock_sleep_ms(ms);
 }
 
-/* Makes attempts until a response is final, a retry is not allowed, or the timeout has passed. */
-static enum trilith_status run(struct trilith_client *client, struct request *request,
+enum trilith_status client_run(struct trilith_client *client, struct request *request,
                                struct trilith_response *response)
 {
-    enum client_verdict routed = attempt_routed(client, request, response);
+    enum client_verdict routed = client_direct_attempt(client, request, response);
     if (routed == CLIENT_FINAL) return client_response_status(response);
 
     struct refusal refusal = {.waited_ms = 0};
@@ -880,7 +735,7 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
             memcpy(tls_failure, response->message, sizeof tls_failure);
 
         if (verdict == CLIENT_FINAL) {
-            learn_leader(client, request, response);
+            client_direct_learn(client, request, response);
             return is_unknown && !client_is_result(response) ? TRILITH_UNKNOWN
                                                              : client_response_status(response);
         }
@@ -1114,7 +969,7 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
             return client_fail(out_response, TRILITH_USAGE, "a header is not valid");
         }
 
-        enum trilith_status status = run(client, request, out_response);
+        enum trilith_status status = client_direct_run(client, request, out_response);
         curl_slist_free_all(request->headers);
         if (!is_in_session || !is_session_shared(out_response)) return status;
         client->session.sequence = 0;

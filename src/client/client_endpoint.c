@@ -92,3 +92,11 @@ const char *client_endpoint_parse(const char **list, char out_endpoint[CLIENT_EN
     memcpy(text, first, count);
     return normalize(text, out_endpoint);
 }
+
+bool client_is_node_address(const char *address)
+{
+    size_t count =
+        strspn(address, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:[]");
+    return address[count] == '\0' && count < CLIENT_ENDPOINT_BYTES_MAX &&
+           strchr(address, ':') != NULL;
+}

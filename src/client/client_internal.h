@@ -5,6 +5,7 @@
 
 #include "trilith/client.h"
 #include "trilith/client/client_endpoint.h"
+#include "trilith/client/client_replicas.h"
 
 /* Returns the path and query for a key as a malloced string, or NULL if memory is exhausted.
  * `suffix` is empty, or has further parameters after a question mark. */
@@ -213,20 +214,20 @@ void client_names_leave_parent(struct client_names *names);
 
 /* ---- client_routes.c ---- */
 
-#define CLIENT_TABLETS_COUNT 24u
-#define CLIENT_LEADERS_MAX CLIENT_TABLETS_COUNT /* each tablet may have a leader of its own */
+#define CLIENT_LEADERS_MAX CLIENT_REPLICAS_MAX
 /* The number of requests that nodes must have forwarded to leaders before the client contacts
  * leaders directly. For fewer requests, checking a leader's cluster id costs more than it saves. */
 #define CLIENT_HOPS_MIN 8u
 #define CLIENT_ROUTE_PAUSE_MS_MIN 1000u
 #define CLIENT_ROUTE_PAUSE_MS_MAX 600000u
 
-/* A node that a response has named as a leader in its Trilith-Leader header. */
+/* A node that a response has named as a leader in its Trilith-Leader header, or a follower that has
+ * been chosen for a get. */
 struct client_leader {
     char address[CLIENT_ENDPOINT_BYTES_MAX]; /* "" if the slot is free */
     struct client_names *names;              /* owned; the DNS cache for this leader's host name */
     bool is_checked; /* true if the open connection is known to lead to a node of the cluster */
-    /* Logical time at which a response last named this leader, for LRU eviction. */
+    /* Logical time at which the node was last named or chosen, for LRU eviction. */
     uint64_t named_at;
     uint64_t pause_ms; /* the backoff after the last failure; 0 after a success */
     uint64_t retry_ms; /* the time before which this leader is not used */
@@ -234,12 +235,17 @@ struct client_leader {
 
 /* A cache of the leader of each tablet (partition of the keys). All zeros is the initial state. */
 struct client_routes {
-    uint64_t hops_count; /* number of responses that have named a leader */
-    bool has_reached;    /* true once a request sent directly to any leader has been served */
-    uint64_t retry_ms;   /* the time before which no request is sent directly to a leader */
+    uint64_t hops_count;  /* number of responses that have named a leader */
+    uint64_t names_count; /* the clock of `named_at` */
+    bool has_reached;     /* true once a request sent directly to any leader has been served */
+    uint64_t retry_ms;    /* the time before which no request is sent directly to a leader */
     /* The leader of each tablet, as a pointer into `leaders`; NULL if unknown. */
     struct client_leader *of_tablets[CLIENT_TABLETS_COUNT];
     struct client_leader leaders[CLIENT_LEADERS_MAX];
+    struct client_replicas *replicas; /* owned; NULL while no followers are known */
+    /* The gets that have begun beside others of the process since `replicas` was last requested. */
+    uint64_t overlaps_count;
+    uint64_t refresh_ms; /* the earliest time to request `replicas` again; 0 before the first */
 };
 
 /* Returns the tag within the key and sets *out_bytes, or returns NULL if the key has no tag. */
@@ -254,6 +260,9 @@ void client_routes_learn(struct client_routes *routes, uint32_t tablet, const ch
  * endpoints. */
 struct client_leader *client_routes_find(struct client_routes *routes, uint32_t tablet,
                                          uint64_t now_ms);
+/* Returns the cache entry for an address that client_is_node_address() accepts, or NULL if memory
+ * is exhausted. */
+struct client_leader *client_routes_node(struct client_routes *routes, const char *address);
 void client_routes_record_success(struct client_routes *routes, struct client_leader *leader);
 /* Stops sending requests directly to the leader for a while. `lost_ms` is the duration of the
  * failed attempt. */

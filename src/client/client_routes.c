@@ -9,6 +9,7 @@
  */
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #define XXH_INLINE_ALL
@@ -17,7 +18,6 @@
 #include "client_internal.h"
 
 #define PAUSE_FACTOR 1000u
-#define ADDRESS_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:[]"
 
 const char *client_tag_of_key(const void *key, size_t key_bytes, size_t *out_bytes)
 {
@@ -47,6 +47,7 @@ void client_routes_clear(struct client_routes *routes)
     for (uint32_t i = 0; i < CLIENT_LEADERS_MAX; i++) {
         client_names_destroy(routes->leaders[i].names);
     }
+    free(routes->replicas);
     *routes = (struct client_routes){.hops_count = 0};
 }
 
@@ -74,15 +75,30 @@ static struct client_leader *find_slot(struct client_routes *routes, const char 
     return oldest;
 }
 
+static struct client_leader *name_node(struct client_routes *routes, const char *address)
+{
+    struct client_leader *node = find_slot(routes, address);
+    node->named_at = ++routes->names_count;
+    return node;
+}
+
+/* Returns the node with its DNS cache, or NULL if memory is exhausted. */
+static struct client_leader *prepare_node(struct client_leader *node)
+{
+    if (node->names == NULL) node->names = client_names_create(&node->address, 1);
+    return node->names != NULL ? node : NULL;
+}
+
+struct client_leader *client_routes_node(struct client_routes *routes, const char *address)
+{
+    return prepare_node(name_node(routes, address));
+}
+
 void client_routes_learn(struct client_routes *routes, uint32_t tablet, const char *address)
 {
-    /* Accept only characters that cannot change the host or the path of a request's URL. */
-    size_t count = strspn(address, ADDRESS_CHARACTERS);
-    if (address[count] != '\0' || count >= CLIENT_ENDPOINT_BYTES_MAX) return;
-    if (strchr(address, ':') == NULL) return;
-    struct client_leader *leader = find_slot(routes, address);
-    leader->named_at = ++routes->hops_count;
-    routes->of_tablets[tablet - 1] = leader;
+    if (!client_is_node_address(address)) return;
+    routes->hops_count++;
+    routes->of_tablets[tablet - 1] = name_node(routes, address);
 }
 
 struct client_leader *client_routes_find(struct client_routes *routes, uint32_t tablet,
@@ -91,8 +107,7 @@ struct client_leader *client_routes_find(struct client_routes *routes, uint32_t 
     struct client_leader *leader = routes->of_tablets[tablet - 1];
     if (leader == NULL || routes->hops_count < CLIENT_HOPS_MIN) return NULL;
     if (now_ms < routes->retry_ms || now_ms < leader->retry_ms) return NULL;
-    if (leader->names == NULL) leader->names = client_names_create(&leader->address, 1);
-    return leader->names != NULL ? leader : NULL;
+    return prepare_node(leader);
 }
 
 void client_routes_record_success(struct client_routes *routes, struct client_leader *leader)

@@ -1,4 +1,4 @@
-/* client_state.h - the fields of a client, for the files that send its requests or configure it. */
+/* client_state.h - a client and its requests, for the files that send them or configure it. */
 
 #ifndef TRILITH_CLIENT_STATE_H
 #define TRILITH_CLIENT_STATE_H
@@ -64,5 +64,63 @@ struct trilith_client {
     uint64_t idle_deadline_ms; /* the time at which the transfer is aborted as idle; 0 if none */
     curl_off_t moved_bytes;    /* number of body bytes sent and received so far */
 };
+
+/* An endpoint or a replica, with the cache of its addresses. */
+struct target {
+    const char *endpoint;
+    struct client_names *names;
+    uint32_t index; /* the index in `names` */
+};
+
+/* The arguments and the deadline of one request. */
+struct request {
+    const char *method;
+    const char *path;
+    const void *body;
+    size_t body_bytes;
+    struct curl_slist *headers; /* the caller's headers plus those that the library adds */
+    bool is_write;
+    bool is_renewal; /* true for a lease or lock renewal, which is safe to repeat */
+    bool is_once;    /* true for a write without an Idempotency-Key, which must not arrive twice */
+    uint32_t idle_s_min; /* the time that a healthy node may need before it responds */
+    uint64_t begin_ms;
+    uint64_t deadline_ms; /* when the request times out; for a stream, when its first data is due */
+    struct client_stream *stream; /* may be NULL */
+    uint32_t tablet; /* the tablet (key partition) whose leader to try first; 0 for none */
+    /* True if this attempt goes directly to a replica, on an already verified connection. */
+    bool is_routed;
+};
+
+/* ---- client.c ---- */
+
+bool client_has_token(const struct trilith_client *client);
+/* Clears the response, and counts a further attempt in it. */
+void client_response_begin(struct trilith_response *response);
+/* Returns the longest idle timeout at a leader, which leaves half of the time for the endpoints. */
+uint32_t client_routed_idle_s(const struct trilith_client *client);
+/* Sends the request once, to the first address of the target that accepts a connection. */
+enum client_verdict client_transfer(struct trilith_client *client, struct target target,
+                                    const struct request *request,
+                                    struct trilith_response *response);
+/* Extracts the cluster id from the response, and clears the response. The id is "" if the response
+ * has none, or if the node has no cluster yet. */
+void client_extract_cluster_id(struct trilith_response *response, char out_id[CLUSTER_ID_BYTES]);
+/* Makes attempts until a response is final, a retry is not allowed, or the timeout has passed. */
+enum trilith_status client_run(struct trilith_client *client, struct request *request,
+                               struct trilith_response *response);
+
+/* ---- client_direct.c ---- */
+
+/* Remembers the leader that the response names, if the client routes such requests. */
+void client_direct_learn(struct trilith_client *client, const struct request *request,
+                         const struct trilith_response *response);
+/* Sends the request directly to the cached Raft leader of its key, if any. Unless CLIENT_FINAL is
+ * returned, the caller must then try the configured endpoints. */
+enum client_verdict client_direct_attempt(struct trilith_client *client,
+                                          const struct request *whole,
+                                          struct trilith_response *response);
+/* Executes a request like client_run(), but may first offer a get to a follower. */
+enum trilith_status client_direct_run(struct trilith_client *client, struct request *request,
+                                      struct trilith_response *response);
 
 #endif

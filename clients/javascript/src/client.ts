@@ -126,7 +126,7 @@ export class Client implements Disposable {
     const { at, consistency, signal } = options;
     const bytes = toKey(key);
     const path = keyPath(bytes, { at, consistency });
-    const call: Call = { method: "GET", path, key: consistency === "local" ? undefined : bytes, signal };
+    const call: Call = { method: "GET", path, key: consistency === "local" ? undefined : bytes, signal, isGet: true };
     return this.call(call, (response) => {
       const ttl = response.header("trilith-ttl");
       return {

@@ -9,6 +9,8 @@ import type { Routes } from "./routes.js";
 export class Cluster {
   readonly #replacing = new AbortController();
   readonly replaced: AbortSignal = this.#replacing.signal;
+  /** The id in /v1/tablets, once the client has read the replicas. */
+  longId?: string;
   hasShards?: boolean;
   /** The request in progress that mirrors share. */
   checkpoint?: Promise<string>;

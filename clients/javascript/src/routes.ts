@@ -2,9 +2,10 @@
 
 import type { IHasher } from "hash-wasm";
 import type { Pool } from "./pool.js";
+import { Replicas } from "./replicas.js";
 
 const TABLETS_COUNT = 24;
-const LEADERS_MAX = 128;
+const NODES_MAX = 128;
 const PAUSE_FACTOR = 100; // The pause after a failed attempt, as a multiple of the time that the attempt took.
 const PAUSE_MS_MIN = 5000;
 
@@ -21,6 +22,7 @@ export function tabletOf(hasher: IHasher, key: Buffer): number {
 }
 
 export class Routes {
+  readonly replicas = new Replicas((address) => this.#findPool(address));
   readonly #byTablet = new Map<number, Pool>();
   readonly #byAddress = new Map<string, Pool>();
   readonly #pausedUntil = new WeakMap<Pool, number>();
@@ -38,11 +40,15 @@ export class Routes {
   }
 
   learn(key: Buffer, address: string): void {
-    if (this.#byAddress.size > LEADERS_MAX) this.#byAddress.clear(); // Unused connections close by themselves.
-    const leader = this.#byAddress.get(address) ?? this.createPool(address);
-    if (!leader) return;
-    this.#byAddress.set(address, leader);
-    this.#byTablet.set(tabletOf(this.hasher, key), leader);
+    const leader = this.#findPool(address);
+    if (leader) this.#byTablet.set(tabletOf(this.hasher, key), leader);
+  }
+
+  #findPool(address: string): Pool | undefined {
+    if (this.#byAddress.size > NODES_MAX) this.#byAddress.clear(); // Unused connections close by themselves.
+    const pool = this.#byAddress.get(address) ?? this.createPool(address);
+    if (pool) this.#byAddress.set(address, pool);
+    return pool;
   }
 
   forget(key: Buffer): void {

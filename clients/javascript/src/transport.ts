@@ -1,4 +1,5 @@
 // Executes a call: first at the leader of its key, if that is known, and then at one endpoint after another.
+// Before that, a get may be offered to a follower.
 
 import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -7,12 +8,13 @@ import { type Kind, Latencies, neededMs, overloaded } from "./admission.js";
 import { type Cluster, ClusterTracker, type Scope } from "./cluster.js";
 import type { Credentials } from "./credentials.js";
 import { parseJson } from "./encoding.js";
-import { ClosedError, type Outcome, TrilithError } from "./errors.js";
+import { ClosedError, errorOf, hasCode, type Outcome, TrilithError } from "./errors.js";
 import { Name } from "./names.js";
 import { type Breakdown, type Check, Pool, type Request, Response } from "./pool.js";
 import { Renewals } from "./renewals.js";
+import type { Replica, Tablet } from "./replicas.js";
 import { classify, type Failure, foreignFailure, hasTlsFailed, Retries, SESSION_COPIED } from "./retries.js";
-import { Routes } from "./routes.js";
+import { Routes, tabletOf } from "./routes.js";
 import { Sessions, type WriteId } from "./sessions.js";
 import { type Address, parseAddress, type Settings } from "./settings.js";
 
@@ -33,6 +35,8 @@ export interface Call extends Request, Scope {
   isSlow?: boolean;
   /** The key whose leader is tried first. */
   key?: Buffer;
+  /** True if a follower of that leader may serve the call. */
+  isGet?: boolean;
   /** The TTL of the lock or lease that depends on the call. Such calls have short attempts and their own queue. */
   urgentTtl?: number;
   /** The tablet of that lock or lease. */
@@ -76,6 +80,21 @@ function updateRoutes(
   }
   const address = response?.header("trilith-leader");
   if (address) routes.learn(key, address);
+}
+
+/** Counts a get at the replica while it runs. An abort is a failure, because the caller may have left a frozen node. */
+async function countGet(replica: Replica, run: () => Promise<Response>): Promise<Response> {
+  const began = performance.now();
+  let isServed = true;
+  replica.beginGet();
+  try {
+    return await run();
+  } catch (error) {
+    isServed = hasCode(error, "not_found");
+    throw error;
+  } finally {
+    replica.endGet(isServed, began, performance.now());
+  }
 }
 
 export class Transport {
@@ -208,7 +227,7 @@ export class Transport {
     }
     call.onTurn?.();
     try {
-      return await this.#run(call, retries);
+      return await (call.isGet ? this.#get(call, retries) : this.#run(call, retries));
     } finally {
       if (retries.attemptedAt !== undefined) this.#latencies.record(kind, retries.attemptedAt, performance.now());
     }
@@ -242,6 +261,58 @@ export class Transport {
     const isRefusal = isTlsFailure || response?.status === 401;
     if (isRefusal && this.#credentials.mayRetry(isTlsFailure, performance.now())) return true;
     return isTlsFailure ? !hasTlsFailed(this.endpoints, codes) : failure.isRetryable;
+  }
+
+  /** Executes a get. Whatever keeps a follower from serving it, it continues as if there were no followers. */
+  async #get(call: BoundCall, retries: Retries): Promise<Response> {
+    const { key, cluster } = call;
+    const replicas = cluster.routes?.replicas;
+    if (!key || !replicas) return this.#run(call, retries);
+    const now = performance.now();
+    if (replicas.beginGet(now)) void this.#refreshReplicas(cluster, key);
+    try {
+      const { leader, follower } = replicas.isEmpty ? {} : replicas.choose(tabletOf(this.hasher, key), now);
+      if (!leader) return await this.#run(call, retries);
+      if (follower) {
+        this.checkActive(call.signal);
+        this.#tracker.check(call);
+        try {
+          return await countGet(follower, () => this.#askFollower(call, retries, follower.pool, leader.patienceMs));
+        } catch (error) {
+          if (hasCode(error, "not_found")) throw error;
+          this.checkActive(call.signal);
+        }
+      }
+      return await countGet(leader, () => this.#run(call, retries));
+    } finally {
+      replicas.endGet();
+    }
+  }
+
+  /** Throws unless the follower serves the get. The leader that it names is ignored, because a follower may lag. */
+  async #askFollower(call: BoundCall, retries: Retries, follower: Pool, patienceMs: number): Promise<Response> {
+    const began = performance.now();
+    this.#credentials.refresh(began);
+    const silenceMs = Math.min(retries.beginAttempt(began), patienceMs, retries.leftMs(began) / 4);
+    const result = await follower.send(withIds(call), silenceMs, retries.leftMs(began));
+    const isForeign = result instanceof Response && this.#tracker.isForeign(call.cluster, result, false);
+    if (result instanceof Response && !isForeign && result.status < 300) return result;
+    const { code, message } = isForeign ? foreignFailure(result) : classify(result);
+    throw errorOf(code, message, "not_executed");
+  }
+
+  /** Reads the replicas of all tablets, if possible from the key's leader. */
+  async #refreshReplicas(cluster: Cluster, key: Buffer): Promise<void> {
+    const call: BoundCall = { method: "GET", path: "/v1/tablets", key, cluster, isBackground: true };
+    const retries = new Retries(false, this.#timeoutMs, this.#attemptMs(call), performance.now());
+    try {
+      const { body } = await this.#run(call, retries);
+      const { cluster_id, tablets } = parseJson<{ cluster_id: string; tablets: Tablet[] }>(body);
+      cluster.longId = cluster_id;
+      cluster.routes?.replicas.learn(tablets);
+    } catch {
+      // The previous replicas stay in use.
+    }
   }
 
   async #run(call: BoundCall, retries: Retries): Promise<Response> {
@@ -292,12 +363,14 @@ export class Transport {
     }
   }
 
-  /** Throws unless a leader is in the endpoints' cluster. Its address may lead elsewhere in the client's network. */
+  /** Throws unless a replica is in the endpoints' cluster. Its address may lead elsewhere in the client's network. */
   readonly #checkCluster: Check = async (send) => {
     const request: Call = { method: "GET", path: "/v1/tablets" };
-    const endpoint = this.#update(this.#current);
-    const results = await Promise.all([send(request), endpoint.send(request, this.#attemptMs(request))]);
-    const [id, expected] = results.map(clusterIdOf);
+    // With a known id, a frozen endpoint does not delay the connections to other nodes.
+    const [id, expected] = await Promise.all([
+      send(request).then(clusterIdOf),
+      this.cluster.longId ?? this.#update(this.#current).send(request, this.#attemptMs(request)).then(clusterIdOf),
+    ]);
     if (!id || id !== expected) throw new Error("the node is not known to be in the cluster of the endpoints");
   };
 }

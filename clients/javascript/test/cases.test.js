@@ -12,12 +12,36 @@ import { cases, internal, open, serve, serveNamed, serveQueue, stopClock, writeI
 const { decodeBytes, encodeTxn, parseEtag } = await internal("encoding");
 const { hasReached } = await internal("feed");
 const { queuePrefix } = await internal("queue");
+const { Replicas } = await internal("replicas");
 const { tabletOf } = await internal("routes");
 const { loadSettings } = await internal("settings");
 
 test("tablets", async () => {
   const hasher = await createXXHash128();
   for (const { key, tablet } of cases.tablets) assert.equal(tabletOf(hasher, Buffer.from(key)), tablet);
+});
+
+test("replicas", () => {
+  for (const { name, steps } of cases.replicas) {
+    const replicas = new Replicas((address) => ({ address }));
+    const gets = { a: [], b: [], c: [] };
+    for (const step of steps) {
+      replicas.learn([{ leader: "a", replicas: ["b", "a", null, "c"] }]);
+      const [ms, ...events] = step.split(" ");
+      const now = Number(ms);
+      for (const [sign, address] of events) {
+        if (sign === "+") {
+          const { leader, follower: node = leader } = replicas.choose(1, now);
+          assert.equal(node.address, address, `${name}: ${step}`);
+          node.beginGet();
+          gets[address].push([node, now]);
+        } else {
+          const [node, began] = gets[address].shift();
+          node.endGet(sign === "-", began, now);
+        }
+      }
+    }
+  }
 });
 
 test("queues", async () => {

@@ -6,6 +6,7 @@ import { writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { inspect } from "node:util";
+import { createXXHash128 } from "hash-wasm";
 import { AccessError, ClusterChangedError, CompactedError, connect, LostError, UnavailableError } from "trilith";
 import { cases, collect, internal, open, serve, serveNamed, serveQueue, stopClock, writeIds } from "./helpers.js";
 
@@ -272,6 +273,37 @@ for (const [name, cluster, reply, options, expected] of [
     for (let i = 0; i < 3; i++) await db.put("k", "v");
     assert.equal(leader.requests.map(({ method }) => method).join(" "), expected);
     if (reply === "lost") assert.deepEqual(writeIds([leader.requests[1], endpoint.requests[2]]), ["a2", "a2"]);
+  });
+}
+
+const FOLLOWER_VALUE = { body: "v", headers: { etag: '"7"', "trilith-leader": CLOSED_PORT } };
+const ABSENT = { status: 404, body: { error: { code: "not_found", message: "test", outcome: "not_executed" } } };
+
+for (const [name, reply, expected, methods] of [
+  ["serves a get", FOLLOWER_VALUE, "v", "PUT"],
+  ["reports an absent key finally", ABSENT, undefined, "PUT"],
+  ...["lost", "no_leader", "unauthenticated", undefined].map((failure) =>
+    [`leaves a get to the leader if it is ${failure ?? "silent"}`, failure, "leader", "GET PUT"]),
+]) {
+  test(`a follower ${name}, and names no leader`, async (t) => {
+    const follower = await serve(t, [{ body: { cluster_id: "1" } }, reply]);
+    const leader = await serve(t, ({ url, method }) => {
+      if (url.endsWith("other")) return undefined;
+      return method === "GET" ? { ...FOLLOWER_VALUE, headers: { etag: '"7"' }, body: "leader" } : "ok";
+    });
+    const transport = new Transport(await loadSettings(leader.address, { timeoutMs: 600_000 }), await createXXHash128());
+    t.after(() => transport.close());
+    if (reply) stopClock(t); // A busy machine must not end the wait for the follower.
+    const { cluster } = transport;
+    cluster.longId = "1";
+    cluster.routes.replicas.learn(Array(24).fill({ leader: leader.address, replicas: [follower.address] }));
+    const key = Buffer.from("k");
+    const call = (method, path) => transport.call({ method, path, key, isGet: method === "GET" }, ({ body }) => `${body}`);
+    void call("GET", "/v1/kv/other").catch(() => {});
+    assert.equal(await call("GET", "/v1/kv/k").catch((error) => assert.equal(error.code, "not_found")), expected);
+    assert.equal(cluster.routes.find(key, performance.now()), undefined);
+    await call("PUT", "/v1/kv/k");
+    assert.equal(leader.requests.filter(({ url }) => url === "/v1/kv/k").map(({ method }) => method).join(" "), methods);
   });
 }
 

@@ -23,6 +23,7 @@ from trilith import (
     _leases,
     _queue,
     _renewals,
+    _replicas,
     _routes,
     _runtime,
     _transact,
@@ -222,6 +223,25 @@ class SharedCases(Base):
     def test_tablets(self):
         for case in CASES["tablets"]:
             self.assertEqual(_routes.tablet_of(bytes_of(case["key"])), case["tablet"], case)
+
+    def test_replicas(self):
+        tablets = [{"leader": "a:1", "replicas": ["b:1", "a:1", None, "x/y:1", "c:1"]}]
+        for case in CASES["replicas"]:
+            replicas, gets = _replicas.Replicas(), {"a": [], "b": [], "c": []}
+            for step in case["steps"]:
+                replicas.learn(tablets)
+                ms, *events = step.split()
+                now = int(ms) / 1000
+                for sign, name in events:
+                    if sign == "+":
+                        leader, follower = replicas.choose(1, now)
+                        node = follower or leader
+                        self.assertEqual(node.address, f"{name}:1", (case["name"], step))
+                        node.begin_get()
+                        gets[name].append((node, now))
+                    else:
+                        node, began = gets[name].pop(0)
+                        node.end_get(sign == "-", began, now)
 
     def test_queues(self):
         for case in CASES["queues"]:
@@ -745,6 +765,54 @@ class Routing(Base):
             await self.put_after_hops(SimpleNamespace(address=address), 1, "ok")
 
 
+class Followers(Base):
+    async def get_beside_another(self, response):
+        """Makes a get, to which the follower sends this response, while another get waits at the
+        leader. Then makes a put. Returns the value and the targets at the leader."""
+        self.patch(_replicas, "PATIENCE_SECONDS_MIN", 0.05 if response == SILENT else 100)
+        leader = await self.server(SILENT, "ok", "ok")
+        follower = await self.server(success(cluster_id="a"), response)
+        db = self.client(leader)
+        db._transport.cluster.long_id = "a"
+        tablet = {"leader": leader.address, "replicas": [leader.address, follower.address]}
+        db._transport.cluster.replicas.learn([tablet] * 24)
+        other = asyncio.ensure_future(db.get("other"))
+        await leader.wait_for_requests(1)
+        value = await db.get("k")
+        self.assertEqual(db._transport.cluster.routes._leaders, {})
+        await db.put("k", "v")
+        leader.respond(leader.requests[0].connection, "ok")
+        await other
+        return value, leader.targets()[1:]
+
+    async def test_a_follower_serves_a_get_but_names_no_leader(self):
+        response = {"status": 200, "body": "v", "headers": {"ETag": '"7"', "Trilith-Leader": "x:1"}}
+        self.assertEqual(await self.get_beside_another(response), (b"v", ["/v1/kv/k"]))
+
+    async def test_an_absent_key_is_final(self):
+        response = refusal("not_found", 404)
+        self.assertEqual(await self.get_beside_another(response), (None, ["/v1/kv/k"]))
+
+    async def test_the_leader_serves_after_any_failure(self):
+        for failure in ("lost", "no_leader", "unauthenticated", refusal("compacted"), SILENT):
+            value, targets = await self.get_beside_another(failure)
+            self.assertEqual((json.loads(value), targets), (OK["body"], ["/v1/kv/k"] * 2), failure)
+
+    def test_only_overlapping_gets_request_the_replicas(self):
+        replicas, count = _replicas.Replicas(), _replicas.OVERLAPS_MIN
+        for _ in range(2 * count):
+            self.assertFalse(replicas.begin_get(0))
+            replicas.end_get()
+        self.assertEqual([i for i in range(3 * count) if replicas.begin_get(0)], [count])
+        self.assertTrue(replicas.begin_get(_replicas.REFRESH_SECONDS))
+
+    def test_a_tablet_without_replicas_or_a_leader_has_no_followers(self):
+        replicas = _replicas.Replicas()
+        replicas.learn([{"leader": "a:1"}, {"leader": None, "replicas": ["a:1", "b:1"]}])
+        replicas.choose(1, 0)[0].begin_get()
+        self.assertEqual([replicas.choose(tablet, 0)[1] for tablet in (1, 2, 3)], [None] * 3)
+
+
 class Watches(Base):
     COMPACTED = {"error": {"code": "compacted", "message": "test", "outcome": "not_executed"}}
 
@@ -902,6 +970,7 @@ class Transactions(Base):
             await self.advance(then_seconds)
             await t.get("a")
 
+        self.patch(_replicas, "OVERLAPS_MIN", 10**6)  # The script has no list of the replicas.
         self.stop_clock()
         self.patch(_transact, "CHECK_SECONDS", 10_000)
         read_or_commit = OK | success(succeeded=True, revision=9, results=[])

@@ -6,6 +6,7 @@ from typing import Any
 
 from ._endpoints import Endpoint
 from ._errors import ClusterChanged
+from ._replicas import Replicas
 from ._routes import Routes
 
 
@@ -17,6 +18,7 @@ class Cluster:
         self.long_id: str | None = None  # the id in /v1/tablets
         self.has_shards: bool | None = None
         self.routes = Routes(scheme)
+        self.replicas = Replicas()
         self.checkpoint: asyncio.Task[str] | None = None  # the latest request that mirrors share
         self.is_replaced = False
         self._dependents: set[asyncio.Task[Any]] = set()

@@ -45,7 +45,10 @@ class Routes:
     def learn(self, key: bytes, address: str) -> None:
         if is_address(address):
             self._hops_count += 1
-            self._leaders[tablet_of(key)] = f"{self._scheme}://{address}"
+            self._leaders[tablet_of(key)] = self.origin_of(address)
+
+    def origin_of(self, address: str) -> str:
+        return f"{self._scheme}://{address}"
 
     def record_success(self) -> None:
         self._has_reached_any = True

@@ -162,6 +162,7 @@ class Store:
             key_target(name, at=at, consistency=local and "local"),
             lambda response: item_of_response(name, response.headers, response.body),
             key=name,
+            may_use_follower=not local,
         )
         try:
             return await self._transport.call(request)

@@ -1,13 +1,14 @@
 """Sends a request until it has a final response: first to its key's leader, and then to each
-endpoint in turn."""
+endpoint in turn. Before that, a get may be offered to a follower."""
 
 import asyncio
+import contextlib
 import copy
 import json
 import math
-from collections.abc import Callable, Hashable
-from dataclasses import dataclass, field
-from typing import Generic, Literal, Self, TypeVar
+from collections.abc import Awaitable, Callable, Hashable
+from dataclasses import dataclass, field, replace
+from typing import Any, Generic, Literal, Self, TypeVar
 
 from ._admission import Latencies, needed_seconds, overloaded
 from ._cluster import Cluster, ClusterTracker
@@ -15,6 +16,8 @@ from ._endpoints import Endpoint, Endpoints
 from ._errors import MALFORMED, AccessDenied, OutcomeUnknown, TrilithError, Unavailable, error_of
 from ._http import Connection, Pool, Response
 from ._renewals import Renewals
+from ._replicas import Replica
+from ._routes import tablet_of
 from ._runtime import Tasks, now, pauses
 from ._sessions import Sessions, WriteId
 from ._settings import Settings
@@ -47,6 +50,7 @@ class Request(Generic[T_co]):
     body: bytes | None = None
     headers: dict[str, str] = field(default_factory=dict)
     key: bytes | None = None  # the key whose leader is tried first
+    may_use_follower: bool = False
     attempt_seconds: float | None = None
 
 
@@ -60,6 +64,22 @@ _CLUSTER_ID = Request("read", "GET", "/v1/tablets", member("cluster_id", str))
 
 def _is_transient(error: TrilithError) -> bool:
     return isinstance(error, (Unavailable, OutcomeUnknown)) and error.code != "stale_sequence"
+
+
+async def _count_get(replica: Replica, attempts: Awaitable[T]) -> T:
+    """Counts a get at the replica while it runs. A cancellation is a failure, because the caller
+    may have given up on a frozen node."""
+    began, is_served = now(), False
+    replica.begin_get()
+    try:
+        result = await attempts
+        is_served = True
+        return result
+    except TrilithError as error:
+        is_served = error.code == "not_found"
+        raise
+    finally:
+        replica.end_get(is_served, began, now())
 
 
 class Transport:
@@ -163,6 +183,16 @@ class Transport:
             return await call.run()
         finally:
             self._latencies.record(kind, call.attempted_at, now())
+
+    async def refresh_replicas(self, key: bytes) -> None:
+        """Reads the replicas of all tablets, if possible from the key's leader. After a failure the
+        previous replicas stay in use."""
+        request: Request[list[Any]] = Request(
+            "read", "GET", "/v1/tablets", member("tablets", list), key=key
+        )
+        with contextlib.suppress(TrilithError, *MALFORMED):
+            call = _Call(self, request, now() + self.settings.timeout)
+            self.cluster.replicas.learn(await call.run())
 
     def take_connection(self, endpoint: Endpoint) -> Connection:
         """Returns a connection to a resolved endpoint, which the caller must pass to attempt()."""
@@ -283,6 +313,8 @@ class _Call(Generic[T]):
 
     async def run(self) -> T:
         try:
+            if self._request.may_use_follower and self._transport.settings.routing:
+                return await self._get()
             result = await self._try_leader_first()
         except TrilithError as error:
             if self._write:
@@ -324,6 +356,38 @@ class _Call(Generic[T]):
             self._may_be_executed = False
             transport.sessions.abandon()
             raise Unavailable(error.code, error.message, error.status) from None
+
+    async def _get(self) -> T:
+        """Executes a get. Whatever keeps a follower from serving it, it continues as if there were
+        no followers."""
+        transport, key = self._transport, self._request.key
+        assert key is not None
+        replicas = transport.cluster.replicas
+        try:
+            if replicas.begin_get(now()):
+                transport.tasks.start(transport.in_background().refresh_replicas(key))
+            leader, follower = replicas.choose(tablet_of(key), now())
+            if leader and follower:
+                try:
+                    return await _count_get(follower, self._try_follower(follower, leader))
+                except TrilithError as error:
+                    if error.code == "not_found":
+                        raise
+                    transport.endpoints.avoid(self._endpoint)
+            attempts = self._try_leader_first()
+            return await (_count_get(leader, attempts) if leader else attempts)
+        finally:
+            replicas.end_get()
+
+    async def _try_follower(self, follower: Replica, leader: Replica) -> T:
+        request = self._request
+        endpoint = Endpoint(self._transport.cluster.routes.origin_of(follower.address))
+        # Without a key, the leader that the response names is ignored, because a follower may lag.
+        self._request = replace(request, key=None)
+        try:
+            return await self._attempt(endpoint, min(leader.patience, (self._deadline - now()) / 4))
+        finally:
+            self._request = request
 
     async def _try_leader_first(self) -> T:
         routes = self._transport.cluster.routes

@@ -17,4 +17,8 @@
  * URL may contain a password. */
 const char *client_endpoint_parse(const char **list, char out_endpoint[CLIENT_ENDPOINT_BYTES_MAX]);
 
+/* Returns whether an address that a node has reported may be used. It must have no characters that
+ * could change the host or the path of a request's URL. */
+bool client_is_node_address(const char *address);
+
 #endif

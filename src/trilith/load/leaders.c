@@ -58,6 +58,7 @@ bool leaders_read(const char *targets, const struct trilith_credentials *credent
         (void)snprintf(out_leaders->addresses[i], LEADERS_ADDRESS_BYTES, "%s",
                        text_of(json_array_get(tablets, i), "leader"));
     }
+    out_leaders->replicas = client_replicas_create(tablets, NULL);
     json_decref(root);
     return has_tablets && out_leaders->cluster_id[0] != '\0';
 }

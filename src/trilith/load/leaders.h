@@ -1,4 +1,4 @@
-/* leaders.h - the map of a cluster with shards, and which of its leaders a load may use.
+/* leaders.h - the map of a cluster with shards, and which of its nodes a load may use.
  *
  * Role:       Reads /v1/tablets, and checks addresses by the rules of trilith_client_set_routing().
  *             Each function waits for a response, for at most a few seconds.
@@ -9,6 +9,7 @@
 #define TL_BENCH_LEADERS_H
 
 #include "trilith/client.h"
+#include "trilith/client/client_replicas.h"
 #include "trilith/wire/tablet.h"
 
 #define LEADERS_ADDRESS_BYTES 280u
@@ -21,6 +22,8 @@ struct leaders {
     char cluster_id[40];
     /* The address of each tablet's leader, from tablet 1 on; empty if unknown. */
     char addresses[TABLETS_COUNT][LEADERS_ADDRESS_BYTES];
+    /* The replicas of the tablets, which the caller frees; NULL if the nodes do not list them. */
+    struct client_replicas *replicas;
 };
 
 /* Returns false if the load cannot be routed: the targets have no tablets or do not respond, or a

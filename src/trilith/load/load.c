@@ -8,6 +8,8 @@
  * With routing, the key is chosen first, so that the speed of a node does not bias the keys.
  * If another node leads the key, the connection becomes idle, and an idle connection to that node,
  * or a new one, takes over. So the number of busy connections does not change.
+ *
+ * A get that a follower does not serve in time is sent to the leader, and is not a failure.
  */
 
 #include "load.h"
@@ -48,6 +50,7 @@
 #define WARMUP_NS SECOND_NS
 /* The time after which a silent connection is dropped; twice a node's default request timeout. */
 #define SILENCE_NS 10000000000ull
+#define SILENCE_CHECK_MS 100
 #define ABORT_NS 30000000000ull /* the time without any response that aborts the load */
 #define SAMPLES_MAX (64u * 1024u * 1024u)
 #define FAILURES_MAX 100000u
@@ -68,7 +71,8 @@ struct target {
     struct connection *idle;
 };
 
-/* The address of a leader that the cluster has reported. Later loads in this process reuse it. */
+/* The address of a leader or follower that the cluster has reported. Later loads in this process
+ * reuse it. */
 struct leader {
     char address[LEADERS_ADDRESS_BYTES];
     enum { LEADER_UNCHECKED, LEADER_USABLE, LEADER_UNUSABLE } state;
@@ -81,15 +85,17 @@ struct connection {
     struct connection *next_idle;
     uint32_t watched; /* the epoll events that are registered for the socket */
     uint64_t sent_ns;
-    uint64_t due_ns; /* the scheduled time of the current request; 0 without a fixed rate */
+    uint64_t due_ns; /* the time from which the latency counts; 0 if that is sent_ns */
     size_t request_bytes;
     size_t request_sent;
     bool is_busy;
     enum load_mode mode; /* the mode of the current request; never the mixed mode */
     uint64_t key;
-    uint64_t idempotency_key; /* the number of the last write's key within the load */
-    uint64_t sequence;        /* the last write's sequence number; 0 if its key was plain */
-    raft_group tablet;        /* the key's tablet; only with routing */
+    uint64_t idempotency_key;       /* the number of the last write's key within the load */
+    uint64_t sequence;              /* the last write's sequence number; 0 if its key was plain */
+    raft_group tablet;              /* the key's tablet; only with routing */
+    struct client_replica *replica; /* the replica at which the current get counts, or NULL */
+    bool is_at_follower;
     /* The buffer of the current request, or NULL if the connection is idle. */
     char *request;
     struct tls *tls;
@@ -117,7 +123,9 @@ static struct {
     struct leader leaders[LEADERS_MAX];
     uint32_t leaders_count;
     struct leader *routes[TABLETS_COUNT]; /* the usable leader of each tablet from 1 on, or NULL */
-    struct connection *connections;       /* an array of CONNECTIONS_MAX items */
+    /* The target of each node in map.replicas, or NULL if the node gets no gets as a follower. */
+    struct target *followers[CLIENT_REPLICAS_MAX];
+    struct connection *connections; /* an array of CONNECTIONS_MAX items */
     uint32_t connections_count;
     uint32_t connections_max; /* the connection limit, derived from the limit of open files */
     char *body;               /* the body of every put */
@@ -222,6 +230,30 @@ static void forget_leader(const struct target *target)
     }
 }
 
+static struct target **target_of_follower(const struct client_replica *follower)
+{
+    return &bench.followers[follower - bench.map.replicas->nodes];
+}
+
+/* Checks the followers' addresses before the load begins. If no leader is usable, the cluster is
+ * probably behind a proxy, and the followers are not tried. */
+static void begin_followers(void)
+{
+    const struct load_settings *settings = bench.settings;
+    bool has_gets = settings->mode == LOAD_GET || settings->mode == LOAD_MIXED;
+    bool has_leader = false;
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) has_leader |= bench.routes[i] != NULL;
+    if (!has_gets || !has_leader || settings->connections_count == 1)
+        free(TL_TAKE(&bench.map.replicas));
+
+    for (uint32_t i = 0; bench.map.replicas != NULL && i < bench.map.replicas->nodes_count; i++) {
+        struct client_replica *replica = &bench.map.replicas->nodes[i];
+        struct leader *node = find_leader(replica->address);
+        *target_of_follower(replica) = node != NULL ? &node->target : NULL;
+        if (node == NULL) replica->retry_ns = UINT64_MAX;
+    }
+}
+
 static void begin_routing(void)
 {
     const struct load_settings *settings = bench.settings;
@@ -233,6 +265,7 @@ static void begin_routing(void)
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         bench.routes[i] = bench.is_routing ? find_leader(bench.map.addresses[i]) : NULL;
     }
+    begin_followers();
 
     /* Routing keeps idle connections to each leader, so it needs more open files. */
     struct rlimit limit;
@@ -255,15 +288,33 @@ static struct target *target_after(const struct connection *c, uint32_t steps)
     return &bench.targets[c->key % bench.targets_count];
 }
 
-/* Sets the tablet of the connection's key. Returns the node that should get the request. */
-static struct target *choose_target(struct connection *c)
+/* Sets the tablet of the connection's key, and counts a get at its replica. Returns the node that
+ * should get the request. */
+static struct target *choose_target(struct connection *c, bool may_use_follower)
 {
     if (!bench.is_routing) return c->target;
     char key[128];
     (void)snprintf(key, sizeof key, "%s%010" PRIu64, bench.settings->family->key, c->key);
     c->tablet = tablet_of_key(bytes_of(key));
+
+    const struct client_replicas *replicas = c->mode == LOAD_GET ? bench.map.replicas : NULL;
+    struct client_replica *follower =
+        replicas != NULL && may_use_follower
+            ? client_replicas_choose(replicas, c->tablet, clock_monotonic_ns())
+            : NULL;
+    c->is_at_follower = follower != NULL;
+    c->replica = follower != NULL ? follower : client_replicas_leader(replicas, c->tablet);
+    if (c->replica != NULL) client_replica_begin_get(c->replica);
+    if (follower != NULL) return *target_of_follower(follower);
+
     struct leader *leader = bench.routes[c->tablet - 1];
     return leader != NULL ? &leader->target : target_after(c, 0);
+}
+
+static void end_get(struct connection *c, bool is_served)
+{
+    if (c->replica == NULL) return;
+    client_replica_end_get(TL_TAKE(&c->replica), is_served, c->sent_ns, clock_monotonic_ns());
 }
 
 /* Returns the connection that has taken over the request of `c`. That is `c` itself if no further
@@ -284,6 +335,9 @@ static struct connection *hand_over(struct connection *c, struct target *target)
     next->mode = c->mode;
     next->key = c->key;
     next->tablet = c->tablet;
+    next->due_ns = c->due_ns;
+    next->replica = TL_TAKE(&c->replica);
+    next->is_at_follower = c->is_at_follower;
     next->request = TL_TAKE(&c->request);
 
     c->is_busy = false;
@@ -587,6 +641,7 @@ static void disconnect(struct connection *c)
 
 static void end_connection(struct connection *c)
 {
+    end_get(c, false);
     c->is_busy = false;
     bench.busy_count--;
     disconnect(c);
@@ -601,22 +656,36 @@ static uint64_t next_due_ns(void)
            bench.begun_count % rate * SECOND_NS / rate;
 }
 
+static void route_request(struct connection *c, bool may_use_follower)
+{
+    struct target *target = choose_target(c, may_use_follower);
+    /* A connection that is not open yet can simply change its target. */
+    if (target != c->target && c->fd < 0) c->target = target;
+    if (target != c->target) c = hand_over(c, target);
+    if (c->fd < 0) connect_start(c);
+    choose_idempotency_key(c);
+    write_request(c);
+    send_request(c);
+}
+
 static void begin_request(struct connection *c)
 {
     if (is_over(clock_monotonic_ns()) || !choose_request(c)) {
         end_connection(c);
         return;
     }
-    struct target *target = choose_target(c);
-    /* A connection that is not open yet can simply change its target. */
-    if (target != c->target && c->fd < 0) c->target = target;
-    if (target != c->target) c = hand_over(c, target);
-    if (c->fd < 0) connect_start(c);
     c->due_ns = next_due_ns();
     bench.begun_count++;
-    choose_idempotency_key(c);
-    write_request(c);
-    send_request(c);
+    route_request(c, true);
+}
+
+/* Sends a get that a follower has not served to the leader. Its latency includes both attempts. */
+static void leave_follower(struct connection *c)
+{
+    end_get(c, false);
+    disconnect(c);
+    if (c->due_ns == 0) c->due_ns = c->sent_ns;
+    route_request(c, false);
 }
 
 static void next_request(struct connection *c)
@@ -665,6 +734,11 @@ static void connect_start(struct connection *c)
 /* The connection broke: its request counts as failed, and is sent again to the next node. */
 static void connect_again(struct connection *c)
 {
+    if (c->is_at_follower) {
+        leave_follower(c);
+        return;
+    }
+    end_get(c, false);
     bench.result.failed_count++;
     if (is_over(clock_monotonic_ns())) {
         end_connection(c);
@@ -801,6 +875,10 @@ static void continue_handshake(struct connection *c, struct bytes received)
         send_records(c);
         return;
     }
+    if (c->is_at_follower) {
+        leave_follower(c);
+        return;
+    }
     const char *reason = tls_failure(c->tls);
     if (received.count >= 5 && memcmp(received.data, "HTTP/", 5) == 0) {
         deny(c, "the node does not use TLS", reason, CLIENT_ADVICE_PLAIN);
@@ -829,6 +907,21 @@ static bool consume_records(struct connection *c, struct bytes received)
     return is_complete;
 }
 
+/* The leader that a follower names is ignored, because a follower may lag. */
+static void on_response(struct connection *c)
+{
+    bool is_served = c->response.status == 200 || c->response.status == 404;
+    if (c->is_at_follower && !is_served) {
+        leave_follower(c);
+        return;
+    }
+    end_get(c, is_served);
+    count_response(c);
+    bench.result.follower_count += c->is_at_follower;
+    if (!c->is_at_follower) note_leader(c);
+    next_request(c);
+}
+
 static void on_readable(struct connection *c)
 {
     static char data[65536];
@@ -842,22 +935,22 @@ static void on_readable(struct connection *c)
     }
     bool is_complete = c->tls == NULL ? consume(c, data, (size_t)count)
                                       : consume_records(c, bytes_make(data, (size_t)count));
-    if (is_complete) {
-        count_response(c);
-        note_leader(c);
-        next_request(c);
-    }
+    if (is_complete) on_response(c);
 }
 
 /* Drops connections that get no response. Otherwise a stopped node or a broken link would keep the
  * load from ending. */
 static void drop_silent(uint64_t now)
 {
-    if (now < bench.checked_ns + SECOND_NS) return;
+    if (now < bench.checked_ns + SILENCE_CHECK_MS * MILLISECOND_NS) return;
     bench.checked_ns = now;
     for (uint32_t i = 0; i < bench.connections_count; i++) {
         struct connection *c = &bench.connections[i];
-        if (c->is_busy && now > c->sent_ns + SILENCE_NS) connect_again(c);
+        if (!c->is_busy) continue;
+        const struct client_replica *leader =
+            c->is_at_follower ? client_replicas_leader(bench.map.replicas, c->tablet) : NULL;
+        uint64_t silence_ns = leader != NULL ? client_replica_patience_ns(leader) : SILENCE_NS;
+        if (now > c->sent_ns + TL_MIN(silence_ns, SILENCE_NS)) connect_again(c);
     }
 }
 
@@ -878,15 +971,17 @@ static void begin_connections(void)
     }
 }
 
-/* Waits for events for at most a second, or until a request is due. Returns the number of events,
+/* Waits for events until drop_silent() or a request is due. Returns the number of events,
  * or -1 after a signal. */
 static int wait_events(struct epoll_event *events, int events_max)
 {
-    if (bench.waiting_count == 0) return epoll_wait(bench.epoll, events, events_max, 1000);
+    if (bench.waiting_count == 0)
+        return epoll_wait(bench.epoll, events, events_max, SILENCE_CHECK_MS);
     /* The timeout of epoll_wait() is too coarse. */
     uint64_t now_ns = clock_monotonic_ns();
     uint64_t wait_ns = TL_MAX(next_due_ns(), now_ns) - now_ns;
-    const struct timespec timeout = {.tv_nsec = (long)TL_MIN(wait_ns, SECOND_NS - 1)};
+    const struct timespec timeout = {.tv_nsec =
+                                         (long)TL_MIN(wait_ns, SILENCE_CHECK_MS * MILLISECOND_NS)};
     int count = ppoll(&(struct pollfd){.fd = bench.epoll, .events = POLLIN}, 1, &timeout, NULL);
     return count > 0 ? epoll_wait(bench.epoll, events, events_max, 0) : count;
 }
@@ -957,12 +1052,13 @@ static void sum_up(struct load_result *out_result)
 
 void load_print_json(const struct load_result *result)
 {
-    (void)printf("{\"ops_per_s\":%.0f,\"responses\":%" PRIu64 ",\"ok\":%" PRIu64
-                 ",\"not_found\":%" PRIu64 ",\"failed\":%" PRIu64 ",\"forwarded\":%" PRIu64
-                 ",\"seconds\":%.2f,\"p50_us\":%u,\"p99_us\":%u,\"p999_us\":%u,\"max_us\":%u}\n",
-                 result->ok_per_s, result->responses_count, result->ok_count,
-                 result->not_found_count, result->failed_count, result->forwarded_count,
-                 result->seconds, result->p50_us, result->p99_us, result->p999_us, result->max_us);
+    (void)printf(
+        "{\"ops_per_s\":%.0f,\"responses\":%" PRIu64 ",\"ok\":%" PRIu64 ",\"not_found\":%" PRIu64
+        ",\"failed\":%" PRIu64 ",\"forwarded\":%" PRIu64 ",\"by_followers\":%" PRIu64
+        ",\"seconds\":%.2f,\"p50_us\":%u,\"p99_us\":%u,\"p999_us\":%u,\"max_us\":%u}\n",
+        result->ok_per_s, result->responses_count, result->ok_count, result->not_found_count,
+        result->failed_count, result->forwarded_count, result->follower_count, result->seconds,
+        result->p50_us, result->p99_us, result->p999_us, result->max_us);
 }
 
 /* Builds the body of a put: random letters, in the envelope of the API family. */
@@ -991,6 +1087,7 @@ static void free_all(void)
         free(c->request);
     }
     free(bench.connections);
+    free(TL_TAKE(&bench.map.replicas));
     (void)close(bench.epoll);
     tls_trust_destroy(TL_TAKE(&bench.trust));
     trilith_credentials_destroy(TL_TAKE(&bench.credentials));

@@ -1,8 +1,9 @@
 /* load.h - a load generator: N keep-alive connections, one request at a time on each.
  *
  * Role:       A connection sends its next request when the response to the last one has arrived, so
- *             the offered load follows the server. With shards each key goes to its leader.
- *             There are then still N requests in flight, but up to N connections to each leader.
+ *             the offered load follows the server. With shards each key goes to its leader,
+ *             and a get may go to a follower, as in the libraries. There are then still N requests
+ *             in flight, but up to N connections to each node.
  *             With a fixed rate, each request has a scheduled time instead. Its latency counts from
  *             that time, and so includes any wait for a free connection.
  * Thread:     one.
@@ -92,7 +93,8 @@ struct load_result {
     uint64_t ok_count;
     uint64_t not_found_count;
     uint64_t failed_count;
-    uint64_t forwarded_count; /* responses that named another node as the leader */
+    uint64_t forwarded_count; /* responses that named another leader, except those below */
+    uint64_t follower_count;  /* gets that were sent to a follower, and served by it */
     double seconds;
     double ok_per_s;
     uint32_t p50_us;

@@ -99,6 +99,47 @@ Test(cases, queues)
     }
 }
 
+/* Runs the events of a step. `began_ns` has the gets in flight at each node, the oldest first. */
+static void run_step(const struct client_replicas *replicas, const char *step,
+                     uint64_t began_ns[3][16])
+{
+    char *event;
+    uint64_t now_ns = strtoull(step, &event, 10) * 1000000u;
+    for (; *event != '\0'; event += 3) {
+        struct client_replica *node = replicas->of_tablets[0][event[2] - 'a'];
+        uint64_t *gets = began_ns[event[2] - 'a'];
+        if (event[1] == '+') {
+            const struct client_replica *follower = client_replicas_choose(replicas, 1, now_ns);
+            cr_assert_eq(follower != NULL ? follower->address[0] : 'a', event[2], "%s", step);
+            gets[node->own_gets_count] = now_ns;
+            client_replica_begin_get(node);
+        } else {
+            client_replica_end_get(node, event[1] == '-', gets[0], now_ns);
+            memmove(gets, gets + 1, node->own_gets_count * sizeof *gets);
+        }
+    }
+}
+
+Test(cases, replicas)
+{
+    json_t *tablets = json_pack("[{s:s,s:[s,s,n,s,s]}]", "leader", "a:1", "replicas", "b:1", "a:1",
+                                "x/y:1", "c:1");
+    json_t *row;
+    for (size_t i = 0; (row = row_of("replicas", i)) != NULL; i++) {
+        struct client_replicas *replicas = client_replicas_create(tablets, NULL);
+        uint64_t began_ns[3][16] = {{0}};
+        const json_t *steps = json_object_get(row, "steps");
+        for (size_t k = 0; k < json_array_size(steps); k++)
+            run_step(replicas, json_string_value(json_array_get(steps, k)), began_ns);
+        for (uint32_t k = 0; k < replicas->nodes_count; k++) {
+            struct client_replica *node = &replicas->nodes[k];
+            while (node->own_gets_count > 0) client_replica_end_get(node, false, 0, 0);
+        }
+        free(replicas);
+    }
+    json_decref(tablets);
+}
+
 static void expect_urls(const char *list, const char *expected)
 {
     char urls[1024] = "";

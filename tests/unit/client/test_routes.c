@@ -1,6 +1,9 @@
 /* Tests of how the client routes requests to tablet leaders, and when it avoids a leader. */
 
 #include <stdio.h>
+#include <stdlib.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 #include "client_internal.h"
 #include "tests/lib/unit.h"
@@ -97,4 +100,60 @@ Test(routes, a_new_leader_replaces_the_one_that_was_named_longest_ago)
     cr_assert_null(client_routes_find(&routes, 1, 0));
     cr_assert_not_null(client_routes_find(&routes, 2, 0));
     cr_assert_not(client_routes_find(&routes, 3, 0)->is_checked);
+}
+
+static struct client_replicas *create_replicas(const char *text,
+                                               const struct client_replicas *previous)
+{
+    json_t *tablets = json_loads(text, 0, NULL);
+    struct client_replicas *replicas = client_replicas_create(tablets, previous);
+    json_decref(tablets);
+    return replicas;
+}
+
+#define TWO_REPLICAS "[{\"leader\":\"a:1\",\"replicas\":[\"a:1\",\"b:1\"]}]"
+
+Test(routes, nodes_that_list_no_replicas_have_no_followers)
+{
+    cr_assert_null(create_replicas("[]", NULL));
+    cr_assert_null(create_replicas("[{\"leader\":\"a:1\"}]", NULL));
+    routes.replicas = create_replicas("[{\"leader\":null,\"replicas\":[\"a:1\"]}]", NULL);
+    cr_assert_null(client_replicas_leader(routes.replicas, 1));
+    cr_assert_null(client_replicas_choose(routes.replicas, 1, 0));
+}
+
+Test(routes, gets_of_other_clients_count_but_not_in_the_child_of_a_fork)
+{
+    struct client_replicas *other = create_replicas(TWO_REPLICAS, NULL);
+    routes.replicas = create_replicas(TWO_REPLICAS, NULL);
+    client_replica_begin_get(client_replicas_leader(other, 1));
+    cr_assert_str_eq(client_replicas_choose(routes.replicas, 1, 0)->address, "b:1");
+
+    pid_t child = fork();
+    if (child == 0)
+        _exit(client_replicas_choose(routes.replicas, 1, 0) != NULL || client_gets_count() > 0);
+    int status = -1;
+    cr_assert_eq(waitpid(child, &status, 0), child);
+    cr_assert_eq(status, 0);
+    free(other);
+}
+
+Test(routes, a_pause_of_a_follower_outlasts_a_new_list)
+{
+    struct client_replicas *previous = create_replicas(TWO_REPLICAS, NULL);
+    client_replica_begin_get(previous->of_tablets[0][1]);
+    client_replica_end_get(previous->of_tablets[0][1], false, 0, 1);
+    routes.replicas = create_replicas(TWO_REPLICAS, previous);
+    free(previous);
+    client_replica_begin_get(client_replicas_leader(routes.replicas, 1));
+    cr_assert_null(client_replicas_choose(routes.replicas, 1, 2));
+    cr_assert_not_null(client_replicas_choose(routes.replicas, 1, 2000000000));
+}
+
+Test(routes, a_follower_is_not_a_hop_and_evicts_no_other_follower)
+{
+    const struct client_leader *first = client_routes_node(&routes, "b:1");
+    cr_assert_neq(client_routes_node(&routes, "c:1"), first);
+    cr_assert_eq(client_routes_node(&routes, "b:1"), first);
+    cr_assert_eq(routes.hops_count, 0);
 }
