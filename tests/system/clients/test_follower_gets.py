@@ -1,0 +1,162 @@
+"""Checks that the libraries and the load generator send concurrent gets to followers too, and that
+a failed follower causes no error.
+
+Each library has a program `readers`. Until its input ends, one task increments the key n, and eight
+others read it. The program fails after any error, and if a get misses an increment that had ended
+before the get began. At the end it prints the number of gets, and how many took over 240 ms.
+"""
+
+import contextlib
+import json
+import random
+import subprocess
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from lib.client_libraries import LIBRARIES
+from lib.client_programs import PATIENCE, Program, client_environment
+from lib.cluster import Cluster, Node, program, wait_for
+from lib.damage import flip
+
+pytestmark = pytest.mark.slow
+
+Fault = Callable[[Cluster, Node], None]
+
+
+@pytest.fixture(scope="module", params=[pytest.param(None, id="c"), *LIBRARIES])
+def readers(request: pytest.FixtureRequest) -> list[Any]:
+    if request.param is None:
+        return [program("tests/system/client_readers")]
+    return list(request.param().command("readers"))
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    """Three nodes, of which the first leads all tablets."""
+    with Cluster(3, ["--shards", "1", "--enable-fault-injection"]) as nodes:
+        nodes.wait_preferred_leaders()
+        first = nodes.nodes[0].request("GET", "/v1/tablets").json()["tablets"][0]
+        nodes.nodes.sort(key=lambda node: node.address != first["leader"])
+        assert sorted(first["replicas"]) == sorted(node.address for node in nodes.nodes)
+        yield nodes
+
+
+def freeze(_: Cluster, follower: Node) -> None:
+    follower.pause()
+
+
+def kill(_: Cluster, follower: Node) -> None:
+    follower.kill()
+
+
+def cut_off(cluster: Cluster, follower: Node) -> None:
+    for other in cluster.nodes[:2]:
+        body = json.dumps({"to": other.address})
+        assert follower.request("POST", "/v1/faults/fail-link", body).status == 200
+
+
+def slow_down(_: Cluster, follower: Node) -> None:
+    assert follower.request("POST", "/v1/faults/slow-disk", '{"ms":500}').status == 200
+
+
+def empty(_: Cluster, follower: Node) -> None:
+    follower.kill()
+    follower.empty()
+    follower.start()
+
+
+def remove(cluster: Cluster, follower: Node) -> None:
+    follower.allow_exit(*range(256))
+    response = cluster.nodes[0].request("DELETE", f"/v1/cluster/members/{follower.address}")
+    assert response.status in (200, 202), response
+
+
+FAULTS = [freeze, kill, cut_off, slow_down, empty, remove]
+
+
+def served(node: Node) -> int:
+    """Returns the number of requests for keys that the node has received."""
+    prefix = "trilith_http_requests_total{"
+    counts = node.metrics().items()
+    return int(sum(n for name, n in counts if name.startswith(prefix) and 'family="kv"' in name))
+
+
+def wait_served(node: Node, count: int) -> None:
+    goal = served(node) + count
+    wait_for(lambda: served(node) >= goal, PATIENCE, f"{count} requests at {node.address}")
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_library_outlasts_a_failed_follower(
+    readers: list[Any], cluster: Cluster, fault: Fault
+) -> None:
+    leader, *followers = cluster.nodes
+    running = Program(readers, client_environment(cluster, leader.address))
+    with contextlib.ExitStack() as stack:
+        stack.callback(running.kill)
+        for follower in followers:
+            wait_served(follower, 100)
+        fault(cluster, followers[-1])
+        wait_served(leader, 1000)
+        running.finish()
+    gets_count, slow_count = map(int, running.lines[0].split())
+    assert slow_count < gets_count / 20, running.lines
+
+
+def test_libtrilith_spares_the_last_file_descriptors(cluster: Cluster) -> None:
+    leader, *followers = cluster.nodes
+    script = 'ulimit -n 200; for _ in {1..100}; do exec {fd}</dev/null; done; exec "$0"'
+    command = ["bash", "-c", script, program("tests/system/client_readers")]
+    running = Program(command, client_environment(cluster, leader.address))
+    with contextlib.ExitStack() as stack:
+        stack.callback(running.kill)
+        wait_served(leader, 6000)
+        running.finish()
+    assert [served(follower) for follower in followers] == [0, 0]
+
+
+def start_bench(cluster: Cluster, *options: str) -> subprocess.Popen[bytes]:
+    command = [program("trilith-bench"), "--targets", cluster.nodes[0].address, "--keys", "100"]
+    return subprocess.Popen([*command, *options], stdout=subprocess.PIPE)
+
+
+def result_of(bench: subprocess.Popen[bytes]) -> dict[str, int]:
+    with bench:
+        result: dict[str, int] = json.loads(bench.communicate()[0])
+    assert result["failed"] == result["not_found"] == 0, result
+    return result
+
+
+def test_bench_sends_only_concurrent_gets_to_followers(cluster: Cluster) -> None:
+    result_of(start_bench(cluster, "--fill"))
+    result_of(start_bench(cluster, "--mode", "put", "--seconds", "1"))
+    result_of(start_bench(cluster, "--mode", "get", "--seconds", "1", "--connections", "1"))
+    assert [served(follower) for follower in cluster.nodes[1:]] == [0, 0]
+    result = result_of(start_bench(cluster, "--mode", "get", "--seconds", "1"))
+    assert result["by_followers"] > result["responses"] / 10, result
+    assert result["forwarded"] == 0, result
+
+
+@pytest.mark.parametrize("fault", [freeze, kill, cut_off])
+def test_bench_outlasts_a_failed_follower(cluster: Cluster, fault: Fault) -> None:
+    result_of(start_bench(cluster, "--fill"))
+    with start_bench(cluster, "--mode", "get", "--seconds", "3", "--connections", "8") as bench:
+        wait_for(lambda: served(cluster.nodes[-1]) > 0, PATIENCE, "a get at the follower")
+        fault(cluster, cluster.nodes[-1])
+        result = result_of(bench)
+    assert result["p99_us"] < 240_000, result
+
+
+def test_bench_outlasts_a_damaged_follower(cluster: Cluster) -> None:
+    result_of(start_bench(cluster, "--fill"))
+    cluster.wait_flushed()
+    follower = cluster.nodes[-1]
+    flip(follower, 1, "value", random.Random(1), [f"bench/{i:010}" for i in range(100)])
+
+    def has_met_the_damage() -> bool:
+        result_of(start_bench(cluster, "--mode", "get", "--seconds", "1"))
+        return "damaged" in follower.log_text()
+
+    wait_for(has_met_the_damage, PATIENCE, "a get of the damaged row")
