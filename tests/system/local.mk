@@ -38,6 +38,10 @@ noinst_PROGRAMS += tests/system/client_load
 tests_system_client_load_SOURCES = tests/system/client_load.c
 tests_system_client_load_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) $(OPENSSL_LIBS)
 
+noinst_PROGRAMS += tests/system/client_readers
+tests_system_client_readers_SOURCES = tests/system/client_readers.c
+tests_system_client_readers_LDADD = $(tests_system_client_load_LDADD)
+
 noinst_PROGRAMS += tests/system/client_service
 tests_system_client_service_SOURCES = tests/system/client_service.c
 tests_system_client_service_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS)
@@ -59,7 +63,7 @@ tests_system_poisoned_trilith_SOURCES = tests/system/poison.c
 tests_system_poisoned_trilith_LDADD = $(trilith_OBJECTS) $(trilith_LDADD)
 tests_system_poisoned_trilith_DEPENDENCIES = trilith$(EXEEXT)
 
-system_test_needs = trilithd trilith trilith-bench tests/system/client_load \
+system_test_needs = trilithd trilith trilith-bench tests/system/client_load tests/system/client_readers \
     tests/system/clock_shim.so tests/system/sync_shim.so tests/system/volume_server
 system_test_needs += tests/system/fail_shim.so tests/system/kill_shim.so $(poisoned_programs)
 system-test-needs: $(system_test_needs)
