@@ -21,19 +21,18 @@ import concurrent.futures
 import contextlib
 import http.client
 import os
-import re
 import signal
 import statistics
 import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import compare
 from lib import reaper
 from lib.cluster import wait_for
+from lib.cpu_quota import cpu_quota
 
 FAILOVERS_COUNT = 10
 WRITE_INTERVAL_S = 0.05
@@ -129,34 +128,10 @@ def freeze_all(trial: Trial) -> None:
             trial.freeze(trial.side.pids(), length_s)
 
 
-@contextlib.contextmanager
-def limited(pid: int) -> Iterator[None]:
-    """Keeps the process in a cgroup with a CPU quota."""
-    own = Path("/proc/self/cgroup").read_text()
-    if version_1 := re.search(r":cpu(?:,cpuacct)?:(.*)", own):
-        home = top = Path("/sys/fs/cgroup/cpu" + version_1[1])
-        settings = {"cpu.cfs_period_us": f"{PERIOD_US}", "cpu.cfs_quota_us": f"{QUOTA_US}"}
-    else:
-        top = Path("/sys/fs/cgroup")
-        home = top / own.split("::/")[1].strip()
-        (top / "cgroup.subtree_control").write_text("+cpu")
-        settings = {"cpu.max": f"{QUOTA_US} {PERIOD_US}"}
-    cgroup = top / f"trilith-pauses-{pid}"
-    cgroup.mkdir()
-    try:
-        for name, value in {**settings, "cgroup.procs": f"{pid}"}.items():
-            (cgroup / name).write_text(value)
-        yield
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            (home / "cgroup.procs").write_text(f"{pid}")
-        cgroup.rmdir()
-
-
 def under_quota(trial: Trial) -> None:
     with contextlib.ExitStack() as stack:
         for pid in trial.side.pids():
-            stack.enter_context(limited(pid))
+            stack.enter_context(cpu_quota(pid, QUOTA_US, PERIOD_US))
         with trial.writing():
             time.sleep(trial.seconds)
 
