@@ -88,8 +88,9 @@ class Machines:
     """The three hosts that the nodes of every database run on: loopback, or namespaces with a round
     trip between them. `disk_kind` is a key of volumes.DISKS, or None for the machine's own disk."""
 
-    def __init__(self, round_trip_ms, disk_kind=None):
+    def __init__(self, round_trip_ms, disk_kind=None, pins_files=True):
         self.disk_kind, self.cleanup = disk_kind, contextlib.ExitStack()
+        self.pins_files = pins_files  # true to lock the files on such disks into the page cache
         if disk_kind:
             require(*volumes.DISKS[disk_kind].needs)
             enter_private_mounts()
@@ -108,7 +109,8 @@ class Machines:
             return []
         kind = volumes.DISKS[self.disk_kind]
         disks = [self.cleanup.enter_context(kind(base_directory())) for _ in range(count)]
-        self.cleanup.enter_context(volumes.kept_in_cache([disk.dir for disk in disks]))
+        if self.pins_files:
+            self.cleanup.enter_context(volumes.kept_in_cache([disk.dir for disk in disks]))
         return disks
 
 

@@ -190,15 +190,25 @@ static char *begin_call(struct response *response, char *out, const char *path, 
     return end + FRAME_HEADER_BYTES + GRPC_HEADER_BYTES;
 }
 
-/* Writes the headers before the message of a call, which ends at `end`. */
-static void end_call(const struct response *response, char *message, const char *end)
+/* Writes the headers before the message of a call, which ends at `end`. A long message is divided
+ * into two frames. Returns the new end. */
+static char *end_call(const struct response *response, char *message, char *end)
 {
-    size_t message_bytes = (size_t)(end - message);
-    char *out = write_frame(message - GRPC_HEADER_BYTES - FRAME_HEADER_BYTES,
-                            GRPC_HEADER_BYTES + message_bytes, FRAME_DATA, FLAG_END_STREAM,
-                            response->stream);
-    *out = 0; /* the gRPC message is not compressed */
-    (void)write_u32(out + 1, (uint32_t)message_bytes);
+    char *data = message - GRPC_HEADER_BYTES;
+    *data = 0; /* the gRPC message is not compressed */
+    (void)write_u32(data + 1, (uint32_t)(end - message));
+
+    size_t bytes = (size_t)(end - data);
+    if (bytes > FRAME_BYTES_MAX) {
+        (void)write_frame(data - FRAME_HEADER_BYTES, FRAME_BYTES_MAX, FRAME_DATA, 0,
+                          response->stream);
+        bytes -= FRAME_BYTES_MAX;
+        memmove(data + FRAME_BYTES_MAX + FRAME_HEADER_BYTES, data + FRAME_BYTES_MAX, bytes);
+        data += FRAME_BYTES_MAX + FRAME_HEADER_BYTES;
+    }
+    return write_frame(data - FRAME_HEADER_BYTES, bytes, FRAME_DATA, FLAG_END_STREAM,
+                       response->stream) +
+           bytes;
 }
 
 /* Writes a protobuf field that has a length: a string or a message. */
@@ -226,8 +236,7 @@ static size_t write_etcd(struct response *response, char *out_request, const cha
     char *message =
         begin_call(response, out_request, value == NULL ? RANGE_PATH : PUT_PATH, value == NULL);
     char *end = write_pair(message, key, value, value_bytes);
-    end_call(response, message, end);
-    return (size_t)(end - out_request);
+    return (size_t)(end_call(response, message, end) - out_request);
 }
 
 static const char *name_of(const struct load_settings *settings, uint64_t key,
@@ -279,8 +288,7 @@ static size_t write_etcd_many(struct response *response, char *out_request,
     char *message = begin_call(response, out_request, is_batch ? TXN_PATH : RANGE_PATH, !is_batch);
     char *end =
         is_batch ? write_batch(message, settings, prng, value) : write_range(message, settings);
-    end_call(response, message, end);
-    return (size_t)(end - out_request);
+    return (size_t)(end_call(response, message, end) - out_request);
 }
 
 /* A RangeResponse begins with a header (field 1, shorter than 128 bytes). If the key exists, its
@@ -300,7 +308,8 @@ static bool handle_frame(struct response *response)
     switch ((enum frame_type)response->head[3]) {
     case FRAME_DATA:
         response->unacknowledged_bytes += read_u24(response->head);
-        if (payload_bytes <= GRPC_HEADER_BYTES) return false;
+        /* Only the first frame of a response has the beginning of its message. */
+        if (payload_bytes <= GRPC_HEADER_BYTES || response->status != 500) return false;
         response->status = 200;
         if (response->is_get &&
             !has_row(payload + GRPC_HEADER_BYTES, payload_bytes - GRPC_HEADER_BYTES)) {
@@ -349,7 +358,7 @@ static bool consume_etcd(struct response *response, const char *data, size_t cou
     return is_complete;
 }
 
-const struct protocol etcd_protocol = {.value_bytes_max = FRAME_BYTES_MAX - 256,
+const struct protocol etcd_protocol = {.value_bytes_max = 2 * FRAME_BYTES_MAX - 256,
                                        .write = write_etcd,
                                        .write_many = write_etcd_many,
                                        .consume = consume_etcd};

@@ -20,6 +20,7 @@ enum {
     OPTION_CLIENT_KEY,
     OPTION_NO_ROUTING,
     OPTION_RATE,
+    OPTION_REQUESTS,
     OPTION_SKEWED
 };
 
@@ -33,6 +34,7 @@ static const struct argp_option options[] = {
     {"targets", 't', "HOST:PORT,...", 0, "nodes; connections are spread over them", 0},
     {"connections", 'c', "N", 0, "keep-alive connections, one request each (64)", 0},
     {"seconds", 's', "N", 0, "measured time, after one second of warm-up (10)", 0},
+    {"requests", OPTION_REQUESTS, "N", 0, "measure N requests instead of a time", 0},
     {"rate", OPTION_RATE, "N", 0, "requests a second; latencies count from the scheduled times", 0},
     {"keys", 'k', "N", 0, "number of keys (100000)", 0},
     {"skewed", OPTION_SKEWED, NULL, 0,
@@ -169,6 +171,10 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
         break;
     case OPTION_SKEWED:
         settings->is_skewed = true;
+        break;
+    case OPTION_REQUESTS:
+        settings->requests_count = parse_count(state, text, UINT32_MAX);
+        settings->seconds = LOAD_SECONDS_MAX;
         break;
     case OPTION_RATE:
         settings->rate = parse_count(state, text, LOAD_RATE_MAX);

@@ -153,6 +153,8 @@ static bool is_over(uint64_t now_ns)
 {
     const volatile sig_atomic_t *is_stopped = bench.settings->is_stopped;
     if (is_stopped != NULL && *is_stopped != 0) return true;
+    uint32_t requests_count = bench.settings->requests_count;
+    if (requests_count > 0 && bench.result.ok_count >= requests_count) return true;
     return !bench.settings->is_once && now_ns >= bench.end_ns;
 }
 

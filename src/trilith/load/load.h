@@ -65,6 +65,7 @@ struct load_settings {
     uint32_t connections_count;
     uint32_t seconds; /* the duration of the measurement, after one second of warm-up */
     uint32_t rate;    /* requests a second of all connections together; 0 for no fixed rate */
+    uint32_t requests_count; /* the successes after which the measurement ends early, or 0 */
     uint32_t keys_count;
     uint32_t value_bytes;
     enum load_mode mode;

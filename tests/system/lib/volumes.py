@@ -138,6 +138,7 @@ class Volume(LimitedDisk):
     memory limits, and a node that waits for memory cannot block the server."""
 
     needs = "loop", "volume"
+    file_system = "ext4"
 
     def __init__(self, base, size=VOLUME_BYTES):
         super().__init__(base)
@@ -145,13 +146,14 @@ class Volume(LimitedDisk):
 
     def create(self, stack):
         super().create(stack)
-        image = Image(self.dir, 0, self.size, mount=False)
+        image = Image(self.dir, 0, self.size, mount=False, file_system=self.file_system)
         self.start_server(stack, image.file)
 
         # Only the mount of ext4 then holds the loop device, FUSE and the image, so the kernel
         # releases them even if this process is killed.
         try:
-            run("mount", "-t", "ext4", "-o", "loop,noinit_itable,discard", image.file, image.dir)
+            options = "loop,discard" + ",noinit_itable" * (self.file_system == "ext4")
+            run("mount", "-t", self.file_system, "-o", options, image.file, image.dir)
             stack.callback(image.close)
         finally:
             run("umount", "--lazy", "--no-canonicalize", image.file)
