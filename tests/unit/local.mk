@@ -101,10 +101,12 @@ tests_unit_test_prefetch_LDFLAGS = -Wl,--wrap=madvise
 
 check_PROGRAMS += tests/unit/test_sweep
 tests_unit_test_sweep_SOURCES = tests/lib/rows.c tests/lib/tmpdir.c src/trilithd/write_hooks.c \
-    tests/unit/store/test_sweep.c tests/lib/rows.h tests/lib/tmpdir.h
+    tests/lib/log_entries.c tests/unit/store/log_store_fixture.c tests/unit/store/test_sweep.c \
+    tests/lib/log_entries.h tests/lib/rows.h tests/lib/tmpdir.h tests/unit/store/log_store_fixture.h
 tests_unit_test_sweep_CPPFLAGS = $(tests_unit_test_memtable_CPPFLAGS)
 tests_unit_test_sweep_LDADD = $(tests_unit_test_memtable_LDADD) -ldl
-tests_unit_test_sweep_LDFLAGS = -Wl,--wrap=fstatfs -Wl,--wrap=preadv2 -Wl,--wrap=pwrite
+tests_unit_test_sweep_LDFLAGS = -Wl,--wrap=fstatfs -Wl,--wrap=preadv2 -Wl,--wrap=pwrite \
+    -Wl,--wrap=writeout_of
 
 check_PROGRAMS += tests/unit/test_snapshot
 tests_unit_test_snapshot_SOURCES = tests/lib/full_table.c tests/lib/lmdb_fault.c \

@@ -64,14 +64,6 @@ void views_install(struct views *views, struct table *table);
  */
 struct table *views_take_retired(struct views *views);
 
-/* The replaced tables that are still open, usually because a job reads them. */
-struct retired_tables {
-    uint32_t count;
-    uint64_t file_bytes;
-};
-/* Adds the tables that views_take_retired() has yet to return. */
-void views_count_retired(const struct views *views, struct retired_tables *tables);
-
 /* Publishes that entry `index` is applied and that all its versions are complete. */
 void views_publish(struct views *views, raft_index index);
 raft_index views_applied(const struct views *views); /* may be called from any thread */

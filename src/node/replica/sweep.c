@@ -1,7 +1,8 @@
 /* sweep.c - decides how much space the tables and the log may trade for fewer disk writes.
  *
- * They sweep (table_sweep(), log_op.may_sweep) only while the node's flushes would otherwise fall behind (rules/flush_costs.h).
- * The limit is computed anew for each flush, so a sweep gives its pages back when space is short.
+ * They sweep (table_sweep(), log_op.may_sweep) only while the node's flushes would otherwise fall
+ * behind (rules/flush_costs.h). The limits are computed anew for each flush, so a sweep gives its
+ * pages back when space is short.
  */
 
 #include "replica.h"
@@ -42,7 +43,7 @@ static uint64_t kept_bytes_of(const struct node_group *group, const struct node_
     /* The table's own free pages count as spare, so that the result does not fall while the file
      * grows. */
     const struct node *node = group->node;
-    uint32_t tables_count = node->groups_count - 1;
+    uint32_t tables_count = TL_MAX(node->groups_count - 1, 1u);
     uint64_t data_bytes = table_data_bytes(group->storage.table);
     uint64_t disk_bytes =
         left_of(space->free_bytes / tables_count + table_file_bytes(group->storage.table),

@@ -90,8 +90,8 @@ static uint64_t longest_run(const struct free_pages *pages)
     return longest;
 }
 
-/* Records that a value has got these pages. Returns whether LMDB has had to merge the newest records. */
-static bool take_run(struct free_pages *pages, uint64_t first, uint64_t count)
+/* Records that a value has got these pages. Returns whether LMDB has merged the newest records. */
+static bool record_value(struct free_pages *pages, uint64_t first, uint64_t count)
 {
     /* The file grows only if an older reader keeps some of the records. */
     if (first + count > pages->count) return true;
@@ -100,8 +100,8 @@ static bool take_run(struct free_pages *pages, uint64_t first, uint64_t count)
     return has_newest;
 }
 
-/* Returns LMDB's code. *out_is_postponed is true if the first records have too many long runs. These
- * are as good as sorted pages, and a later transaction continues when they are used up. */
+/* Returns LMDB's code. *out_is_postponed is true if the first records have too many long runs.
+ * These are as good as sorted pages, and a later transaction continues when they are used up. */
 static int merge_records(MDB_txn *txn, MDB_dbi dbi, size_t page_bytes, struct free_pages *pages,
                          bool *out_is_postponed)
 {
@@ -122,7 +122,7 @@ static int merge_records(MDB_txn *txn, MDB_dbi dbi, size_t page_bytes, struct fr
         rc = mdb_put(txn, dbi, &key, &value, MDB_RESERVE);
         if (rc != MDB_SUCCESS) break;
         const uint8_t *page = (const uint8_t *)value.mv_data - PAGE_HEADER_BYTES;
-        is_merged = take_run(pages, native_u64(page), count);
+        is_merged = record_value(pages, native_u64(page), count);
     }
 
     while (rc == MDB_SUCCESS && values_count > 0) {

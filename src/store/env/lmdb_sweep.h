@@ -1,8 +1,8 @@
 /* lmdb_sweep.h - makes a series of commits write their file from its beginning to its end.
  *
  * Role:       LMDB writes each changed page to a free place, and in an old file these places are
- *             scattered. A *sweep* holds a read transaction, so that the pages that its commits free
- *             are not reused. The next sweep sorts them, and uses them in the order of their
+ *             scattered. A *sweep* holds a read transaction, so that the pages that its commits
+ *             free are not reused. The next sweep sorts them, and uses them in the order of their
  *             addresses. The more pages a sweep keeps, the nearer they are to each other.
  * Thread:     that of the commits.
  */

@@ -365,14 +365,6 @@ struct table *views_take_retired(struct views *views)
     return NULL;
 }
 
-void views_count_retired(const struct views *views, struct retired_tables *tables)
-{
-    for (const struct table_use *use = views->retired_tables; use != NULL; use = use->next) {
-        tables->count++;
-        tables->file_bytes += table_file_bytes(use->table);
-    }
-}
-
 void views_publish(struct views *views, raft_index index)
 {
     TL_ASSERT(index > views_applied(views));

@@ -8,6 +8,7 @@
 #include <sys/vfs.h>
 #include <unistd.h>
 
+#include "log_store_fixture.h"
 #include "rows.h"
 #include "tests/lib/unit.h"
 #include "tmpdir.h"
@@ -29,8 +30,9 @@ static long file_system = EXT4_SUPER_MAGIC;
 static bool is_cached = true;
 static bool fails_gaps;
 static bool has_read_gap;
+static uint64_t writes_count; /* the writes of adjacent pages that the hooks have seen */
 
-/* NOLINTBEGIN(bugprone-reserved-identifier): the linker chooses these names. */
+/* NOLINTBEGIN(cert-dcl37-c,cert-dcl51-cpp): the linker chooses these names. */
 int __wrap_fstatfs(int fd, struct statfs *out_status);
 int __wrap_fstatfs(int fd, struct statfs *out_status)
 {
@@ -57,7 +59,15 @@ ssize_t __wrap_pwrite(int fd, const void *data, size_t bytes, off_t offset)
     errno = EIO;
     return fails ? -1 : __real_pwrite(fd, data, bytes, offset);
 }
-/* NOLINTEND(bugprone-reserved-identifier) */
+
+struct writeout *__real_writeout_of(int fd);
+struct writeout *__wrap_writeout_of(int fd);
+struct writeout *__wrap_writeout_of(int fd)
+{
+    writes_count++;
+    return __real_writeout_of(fd);
+}
+/* NOLINTEND(cert-dcl37-c,cert-dcl51-cpp) */
 
 /* ---- the table ---- */
 
@@ -113,7 +123,7 @@ static enum tl_err flush_rows(uint32_t count, struct sweep *sweep)
 
 static struct sweep full_sweep(void)
 {
-    return (struct sweep){.kept_bytes = table_data_bytes(table) / 2, .fills_gaps = true};
+    return (struct sweep){.kept_bytes = table_data_bytes(table) * 2 / 3, .fills_gaps = true};
 }
 
 /* Makes `count` flushes, and returns the mean number of their filled gaps. */
@@ -172,24 +182,25 @@ TestSuite(sweep, .init = begin, .fini = end, .timeout = 600);
 
 Test(sweep, the_writes_of_a_flush_are_joined_and_change_no_other_row)
 {
-    (void)run(40, full_sweep());
+    (void)run(60, full_sweep());
     cr_assert_gt(run(40, full_sweep()), JOINED_COUNT_MIN);
     reopen();
     cr_assert_not(check_rows());
 }
 
-Test(sweep, the_file_stops_growing)
+/* A file with as many free pages as data would be defragmented, and would then grow again. */
+Test(sweep, the_file_stops_growing_before_it_is_sparse)
 {
     (void)run(60, full_sweep());
     uint64_t bytes = table_file_bytes(table);
-    cr_assert_lt(bytes, table_data_bytes(table) * 17 / 10);
+    cr_assert_lt(bytes, table_data_bytes(table) * 18 / 10);
     cr_assert_gt(run(400, full_sweep()), JOINED_COUNT_MIN);
     cr_assert_lt(table_file_bytes(table), bytes + bytes / 100);
 }
 
 Test(sweep, a_long_run_of_free_pages_does_not_prevent_the_sort)
 {
-    (void)run(40, full_sweep());
+    (void)run(60, full_sweep());
     static uint8_t large[1u << 20];
     const size_t sizes[] = {sizeof large, 1};
     for (size_t i = 0; i < TL_COUNT_OF(sizes); i++) {
@@ -202,7 +213,7 @@ Test(sweep, a_long_run_of_free_pages_does_not_prevent_the_sort)
     }
 
     uint64_t bytes = table_file_bytes(table);
-    (void)run(40, full_sweep());
+    (void)run(60, full_sweep());
     cr_assert_gt(run(40, full_sweep()), JOINED_COUNT_MIN);
     cr_assert_eq(table_file_bytes(table), bytes);
     cr_assert_not(check_rows());
@@ -227,7 +238,7 @@ Test(sweep, an_older_reader_keeps_its_rows)
     static raft_index old_versions[ROWS_COUNT];
     memcpy(old_versions, versions, sizeof versions);
 
-    (void)run(40, full_sweep());
+    (void)run(60, full_sweep());
     for (uint32_t i = 0; i < ROWS_COUNT; i += 7) {
         struct bytes row;
         cr_assert_eq(table_get(reader, bytes_of(key_of(i)), &row, &fault), TL_OK);
@@ -255,7 +266,7 @@ Test(sweep, only_ext4_and_xfs_are_swept)
 
 Test(sweep, a_flush_stops_trying_gaps_that_are_not_cached)
 {
-    (void)run(40, full_sweep());
+    (void)run(60, full_sweep());
     is_cached = false;
     struct sweep sweep = full_sweep();
     cr_assert_eq(flush_rows(5 * FLUSH_ROWS_COUNT, &sweep), TL_OK);
@@ -266,7 +277,7 @@ Test(sweep, a_flush_stops_trying_gaps_that_are_not_cached)
 
 Test(sweep, a_failed_gap_fails_the_flush_and_demands_a_check_until_one_has_ended)
 {
-    (void)run(40, full_sweep());
+    (void)run(60, full_sweep());
     fails_gaps = true;
     struct sweep sweep = full_sweep();
     cr_assert_eq(flush_rows(FLUSH_ROWS_COUNT, &sweep), TL_ERR_IO);
@@ -284,4 +295,50 @@ Test(sweep, a_failed_gap_fails_the_flush_and_demands_a_check_until_one_has_ended
     table_reader_destroy(reader);
     reopen();
     cr_assert_not(check_rows());
+}
+
+/* ---- the log ---- */
+
+#define LOG_RETAIN_BYTES (8u << 20)
+#define BATCH_ENTRIES_COUNT 40u
+
+TestSuite(log_sweep, .init = fixture_setup, .fini = fixture_teardown, .timeout = 600);
+
+/* Appends the retained size `laps` times. Returns the mean number of writes of a commit. */
+static uint64_t run_log(struct log_model *model, uint32_t laps, bool may_sweep)
+{
+    uint32_t commits_count = laps * (LOG_RETAIN_BYTES / BATCH_ENTRIES_COUNT / VALUE_BYTES);
+    writes_count = 0;
+    for (uint32_t i = 0; i < commits_count; i++) {
+        struct buf *entries[BATCH_ENTRIES_COUNT];
+        for (uint32_t k = 0; k < BATCH_ENTRIES_COUNT; k++)
+            entries[k] = log_chain_next(&model->chain, ENTRY_COMMAND, VALUE_BYTES);
+        struct log_op op = {.group = 1,
+                            .entries = entries,
+                            .entries_count = BATCH_ENTRIES_COUNT,
+                            .hard_state = &(struct raft_hard_state){.term = model->chain.term},
+                            .deletable = entry_index(entries[0]) - 1,
+                            .may_sweep = may_sweep};
+        cr_assert_eq(log_store_commit(fixture_store, &op, 1, &fixture_fault), TL_OK);
+        for (uint32_t k = 0; k < BATCH_ENTRIES_COUNT; k++) buf_release(entries[k]);
+    }
+    return writes_count / commits_count;
+}
+
+Test(log_sweep, an_old_log_needs_fewer_writes_and_twice_its_space)
+{
+    fixture_options.retain_bytes = LOG_RETAIN_BYTES;
+    fixture_reopen();
+    struct log_model *model = model_create(1);
+    (void)run_log(model, 10, false);
+    uint64_t scattered_count = run_log(model, 2, false);
+
+    (void)run_log(model, 6, true);
+    cr_assert_lt(run_log(model, 6, true), scattered_count * 2 / 3);
+    uint64_t bytes = log_store_file_bytes(fixture_store);
+    cr_assert_lt(bytes, LOG_RETAIN_BYTES * 5 / 2);
+
+    (void)run_log(model, 4, false);
+    cr_assert_eq(log_store_file_bytes(fixture_store), bytes);
+    fixture_reopen();
 }
