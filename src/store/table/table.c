@@ -402,6 +402,9 @@ static enum tl_err open_steps(struct table *table, const struct table_options *o
     }
 
     if (options->is_read_only) return table_load(table, out_fault);
+    rc = table_load_unchecked(table);
+    if (rc != 0) return table_fail(table, rc, "looking for the file unchecked", out_fault);
+
     lmdb_map_catch_assertions(&table->map, table->env);
     (void)lmdb_map_set_current(&table->map); /* the address of the map is not known yet */
     err = table_load(table, out_fault);
@@ -452,7 +455,6 @@ enum tl_err table_open(const struct table_options *options, struct table **out_t
         table_close(table);
         return err;
     }
-    if (!table->is_read_only) table_load_unchecked(table);
     reserve_blocks(table);
     *out_table = table;
     return TL_OK;

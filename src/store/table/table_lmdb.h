@@ -88,9 +88,10 @@ static inline int txn_get(const struct table *table, MDB_txn *txn, MDB_val *key,
 uint64_t table_flush_bytes_of(const struct memtable *memtable);
 
 /* These functions maintain the file that makes the next process compare the table with the disk
- * (table_unchecked.c). table_set_unchecked() returns false if it cannot create the file.
- * table_clear_unchecked() keeps the file while table_needs_disk_check(). */
-void table_load_unchecked(struct table *table);
+ * (table_unchecked.c). table_load_unchecked() returns 0 or an errno. table_set_unchecked() returns
+ * false if it cannot create the file. table_clear_unchecked() keeps the file while
+ * table_needs_disk_check(). */
+TL_MUST_CHECK int table_load_unchecked(struct table *table);
 bool table_set_unchecked(struct table *table);
 void table_clear_unchecked(struct table *table);
 

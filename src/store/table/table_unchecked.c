@@ -10,6 +10,7 @@
 
 #include "table_lmdb.h"
 
+#include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <unistd.h>
@@ -18,11 +19,15 @@
 
 #define FILE_NAME "unchecked"
 
-void table_load_unchecked(struct table *table)
+int table_load_unchecked(struct table *table)
 {
     char path[PATH_MAX];
-    table->has_unchecked_file = path_join(path, table->dir, FILE_NAME) && access(path, F_OK) == 0;
-    atomic_store(&table->needs_disk_check, table->has_unchecked_file);
+    if (!path_join(path, table->dir, FILE_NAME)) return ENAMETOOLONG;
+    if (access(path, F_OK) != 0) return errno == ENOENT ? 0 : errno;
+
+    table->has_unchecked_file = true;
+    atomic_store(&table->needs_disk_check, true);
+    return 0;
 }
 
 bool table_set_unchecked(struct table *table)
