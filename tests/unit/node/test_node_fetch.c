@@ -313,7 +313,9 @@ Test(node_fetch, count_and_page_go_on_in_slices)
             cr_assert_eq(query.result.rows_count, is_reverse == 1 ? 99 : 100);
         }
         if (is_remote == 0) {
-            const struct fetch count = {.kind = FETCH_COUNT, .prefix = bytes_of("k")};
+            /* Only a reverse count visits each row. */
+            const struct fetch count = {
+                .kind = FETCH_COUNT, .prefix = bytes_of("k"), .is_reverse = true};
             cr_assert_eq(start(&query, site, count, 5 * CLUSTER_S), TL_OK);
             cr_assert(cluster_run(cluster, 5 * CLUSTER_S, is_between_slices, &query));
             expect_end(cluster, &query, TL_OK);
