@@ -636,10 +636,12 @@ static void report_input(const struct import *import, const char *reason)
 
 static bool fail_copy(void)
 {
-    (void)fprintf(stderr,
-                  "trilith: import: temporary file: %s; name a regular file as the input, or set "
-                  "TMPDIR to a directory with free space for a copy of the input\n",
-                  strerror(errno));
+    int error = errno;
+    (void)fprintf(
+        stderr,
+        "trilith: import: temporary file in %s: %s; name a regular file as the input, or "
+        "set --temp-dir or TMPDIR to a directory with free space for a copy of the input\n",
+        output_file_temp_dir(), strerror(error));
     return false;
 }
 

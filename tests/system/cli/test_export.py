@@ -349,6 +349,8 @@ def test_a_pipe_needs_a_temporary_file_but_an_export_file_does_not(cluster):
     env = {**os.environ, "TMPDIR": "/nowhere"}
     done = run_trilith(cluster.nodes, "import", "-", input=text, env=env)
     assert done.returncode == 1 and b"TMPDIR" in done.stderr, done
+    done = run_trilith(cluster.nodes, "import", "-", "--temp-dir", "/absent", input=text)
+    assert done.returncode == 1 and b"in /absent: " in done.stderr and b"--temp-dir" in done.stderr
     with open(path, "w+b", buffering=0) as file:
         file.write(b"skipped\n" + text)
         file.seek(len("skipped\n"))
