@@ -158,7 +158,10 @@ class Volume(LimitedDisk):
         finally:
             run("umount", "--lazy", "--no-canonicalize", image.file)
         os.unlink(image.file)
-        self.dir, self.device = image.dir, device_of(image.dir)
+
+        # The files of btrfs do not have the number of their device.
+        source = subprocess.check_output(["findmnt", "-no", "SOURCE", image.dir], text=True)
+        self.dir, self.device = image.dir, Path("/sys/block", Path(source.strip()).name)
 
         # Requests overlap only with direct I/O.
         run("losetup", "--direct-io=on", f"/dev/{self.device.name}")
