@@ -32,7 +32,7 @@ static bool fails_gaps;
 static bool has_read_gap;
 static uint64_t writes_count; /* the writes of adjacent pages that the hooks have seen */
 
-/* NOLINTBEGIN(cert-dcl37-c,cert-dcl51-cpp): the linker chooses these names. */
+/* NOLINTBEGIN(bugprone-reserved-identifier,cert-dcl*): the linker chooses these names. */
 int __wrap_fstatfs(int fd, struct statfs *out_status);
 int __wrap_fstatfs(int fd, struct statfs *out_status)
 {
@@ -67,7 +67,7 @@ struct writeout *__wrap_writeout_of(int fd)
     writes_count++;
     return __real_writeout_of(fd);
 }
-/* NOLINTEND(cert-dcl37-c,cert-dcl51-cpp) */
+/* NOLINTEND(bugprone-reserved-identifier,cert-dcl*) */
 
 /* ---- the table ---- */
 
