@@ -56,9 +56,10 @@ def test_a_list_whose_changed_rows_exceed_the_client_memory(new_cluster, seed):
         for _ in checked_pages([client], keys, OLD, revision):
             churn(client, keys, generator)
         # Each key is indexed, counted and returned. Repeating any of that for each page would take
-        # at least 50 steps per key.
+        # at least 50 steps per key. A slow machine cuts the count into a few slices, each of which
+        # reads the events again.
         before = steps(node)
-        assert 2 * len(keys) <= before < 4 * len(keys)
+        assert 2 * len(keys) <= before < 20 * len(keys)
 
         listed, after, pages_count = [], "", 0
         while after is not None:

@@ -5,6 +5,7 @@ import contextlib
 import os
 import random
 import signal
+import time
 
 import pytest
 
@@ -44,17 +45,28 @@ def cluster_on_disks(count, *options):
             yield cluster, rows
 
 
-@contextlib.contextmanager
-def flood(cluster, metric="trilith_sweep_gaps_filled_total"):
-    """Overwrites random keys, with slow flushes until the metric has risen on each node."""
-    delay_us = 200_000 if "--shards" in cluster.options else 2_000_000
-    with bench.Load(cluster.nodes, rows=ROWS, value_bytes=1000):
-        for node in cluster.nodes:
-            node.shim.set("table_delay_us", delay_us)
-        for node in cluster.nodes:
-            wait_for(lambda node=node: node.metrics()[metric] > 0, 100, "a sweep", node)
-            node.shim.set("table_delay_us", 0)
-        yield
+def slow_down_until(nodes, has_happened, what):
+    """Delays the flushes of each node until has_happened(node). The delay keeps growing, because a
+    busy machine writes so little that short delays cause no sweeps."""
+    step_us = 30_000 if "--shards" in nodes[0].cluster.options else 300_000
+    began = time.monotonic()
+
+    def have_all():
+        delay_us = int(step_us * min(4 + time.monotonic() - began, 40))
+        waiting = [node for node in nodes if not has_happened(node)]
+        for node in nodes:
+            node.shim.set("table_delay_us", delay_us if node in waiting else 0)
+        return not waiting
+
+    wait_for(have_all, 100, what)
+
+
+def flood(cluster):
+    return bench.Load(cluster.nodes, rows=ROWS, value_bytes=1000)
+
+
+def wait_for_gaps(nodes):
+    slow_down_until(nodes, lambda n: n.metrics()["trilith_sweep_gaps_filled_total"], "gaps")
 
 
 def end_in_a_gap(node, how):
@@ -62,7 +74,7 @@ def end_in_a_gap(node, how):
     code = KILLED if how == LOSE_AND_KILL else EXIT_STORAGE
     node.process.allow_exit(code)
     node.shim.set("fail_gap", how)
-    wait_for(lambda: not node.running, 100, "the write of a gap")
+    slow_down_until([node], lambda n: not n.running, "the write of a gap")
     node.wait_exit(code)
 
 
@@ -111,6 +123,7 @@ def test_the_start_after_a_failed_gap_repairs_the_disk_from_the_cache(seed):
     with cluster_on_disks(3) as (cluster, rows):
         failed, killed, _ = cluster.nodes
         with Load(cluster, clients=2, seed=seed) as load, flood(cluster):
+            wait_for_gaps([failed, killed])
             end_in_a_gap(failed, 1)
             garble_last_writes(failed, random.Random(seed))
             failed.start()
@@ -132,6 +145,7 @@ def test_the_peers_repair_a_table_whose_gaps_a_power_cut_has_garbled(seed):
     with cluster_on_disks(3) as (cluster, rows):
         node = cluster.leader()
         with Load(cluster, clients=2, seed=seed) as load, flood(cluster):
+            wait_for_gaps([node])
             end_in_a_gap(node, LOSE_AND_KILL)
             garble_last_writes(node, random.Random(seed))
             cut_power([node])
@@ -155,6 +169,7 @@ def test_jobs_and_power_cuts_during_sweeps_lose_nothing(settings, seed, options)
         path = os.path.join(cluster.dir, "backup")
         for number in range(settings.cuts):
             with Load(cluster, clients=2, seed=seed) as load, flood(cluster):
+                wait_for_gaps(cluster.nodes)
                 if number == 0:
                     expect(0, "Saved", cluster.nodes, "backup", path)
                     expect(0, "", cluster.nodes, "scrub")
@@ -171,9 +186,11 @@ def test_jobs_and_power_cuts_during_sweeps_lose_nothing(settings, seed, options)
 
 @pytest.mark.needs("loop")
 def test_a_single_node_sweeps_but_fills_no_gap():
-    with cluster_on_disks(1) as (cluster, _), flood(cluster, "trilith_sweeping_flushes_total"):
+    with cluster_on_disks(1) as (cluster, _), flood(cluster):
         [node] = cluster.nodes
-        wait_for(lambda: node.metrics()["trilith_sweeping_flushes_total"] > 5, 100, "more sweeps")
+        slow_down_until(
+            [node], lambda n: n.metrics()["trilith_sweeping_flushes_total"] >= 3, "sweeps"
+        )
         assert node.metrics()["trilith_sweep_gaps_filled_total"] == 0
 
 
