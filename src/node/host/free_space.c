@@ -19,11 +19,6 @@
 /* a memtable grows beyond its usual size only up to the free space divided by this */
 #define MEMTABLE_SPACE_SHARE 32u
 
-static uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)
-{
-    return limit_bytes > used_bytes ? limit_bytes - used_bytes : 0;
-}
-
 uint64_t node_free_bytes(const struct node *node)
 {
     return node->store.is_disk_full ? 0 : data_dir_free_bytes(node->store.data_dir);

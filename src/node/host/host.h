@@ -141,6 +141,12 @@ void node_member_wake_in(struct node *node, uint64_t delay_ns);
 void node_changes_wake(struct node *node);
 
 /* ---- free_space.c ---- */
+/* Returns what remains of a limit, or 0 if it is exceeded. */
+static inline uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)
+{
+    return limit_bytes > used_bytes ? limit_bytes - used_bytes : 0;
+}
+
 /* Returns the free space of the data directory's file system. */
 uint64_t node_free_bytes(const struct node *node);
 /* Returns the amount of free space that new data never uses. */

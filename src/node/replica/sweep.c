@@ -18,11 +18,6 @@
 /* The pause of the tables' sweeps after a flush whose gaps were not in the page cache. */
 #define UNCACHED_PAUSE_NS 60000000000ull
 
-static uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)
-{
-    return limit_bytes - TL_MIN(limit_bytes, used_bytes);
-}
-
 static uint64_t all_data_bytes(const struct node *node)
 {
     uint64_t bytes = 0;

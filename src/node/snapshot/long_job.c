@@ -69,20 +69,18 @@ void node_long_job_abort(struct node *node, struct long_job *job, enum tl_err er
 /* ---- what the jobs pin ---- */
 
 /* A file grows only when it has no reusable page, so all pages without data are pinned then, apart
- * from those that a sweep keeps. Counting only the growth would give each repetition of a job
- * another quarter of the disk. */
+ * from those that a sweep keeps, or has kept during the job. Counting only the growth would give
+ * each repetition of a job another quarter of the disk. */
 static uint64_t pinned_pages_bytes(const struct node *node, const struct long_job *job)
 {
-    const struct node_group *group = node_find_group(node, job->group);
-    const struct group_storage *storage = &group->storage;
+    const struct group_storage *storage = &node_find_group(node, job->group)->storage;
     /* A job pins all of a replaced table, but a scrub ends by itself then. */
     if (storage->table_number != job->table_number)
         return job->kind == NODE_JOB_SCRUB ? 0 : job->table_file_bytes;
 
     uint64_t file_bytes = table_file_bytes(storage->table);
     if (file_bytes <= job->table_file_bytes) return 0;
-    uint64_t own_bytes = table_data_bytes(storage->table) + group->flush.kept_bytes;
-    return file_bytes - TL_MIN(file_bytes, own_bytes);
+    return left_of(file_bytes, table_data_bytes(storage->table) + job->kept_bytes);
 }
 
 /* The space of the log archives is not charged to a job. They yield when the log exceeds it. */
@@ -90,9 +88,8 @@ static uint64_t pinned_entries_bytes(struct node *node, const struct running_job
 {
     const struct log_store *log = node->store.log;
     if (!one->pins_entries || log_store_file_bytes(log) <= one->job->log_file_bytes) return 0;
-    uint64_t used_bytes = log_store_used_bytes(log);
-    used_bytes -= TL_MIN(used_bytes, node_archives_allowed_bytes(node));
-    return used_bytes - TL_MIN(used_bytes, node->options.log_retain_bytes);
+    uint64_t used_bytes = left_of(log_store_used_bytes(log), node_archives_allowed_bytes(node));
+    return left_of(used_bytes, node->options.log_retain_bytes);
 }
 
 /* Returns the space that all jobs pin. A file counts once, however many jobs pin it. */
@@ -114,6 +111,7 @@ static void add(const struct node *node, struct running *running, struct long_jo
 {
     if (job->verdict != NULL) return;
     TL_ASSERT(running->count < RUNNING_MAX);
+    job->kept_bytes = TL_MAX(job->kept_bytes, node_find_group(node, job->group)->flush.kept_bytes);
     running->jobs[running->count++] = (struct running_job){
         .job = job,
         .pages_bytes = pins_pages ? pinned_pages_bytes(node, job) : 0,

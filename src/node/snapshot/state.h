@@ -26,6 +26,7 @@ struct long_job {
     bool has_spool;       /* true once a temporary file has replaced the read transaction */
     const char *verdict;  /* the reason why the owner has to end the job, or NULL */
     enum tl_err error;    /* with a verdict: TL_ERR_NO_SPACE or TL_ERR_TIMEOUT */
+    uint64_t kept_bytes;  /* the highest limit of the table's sweep since the job began */
 
     /* The remaining fields describe the files when the job began. */
     uint64_t table_number;

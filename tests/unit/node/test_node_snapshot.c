@@ -858,6 +858,31 @@ Test(node_snapshot, a_repeated_job_does_not_get_another_quarter_of_the_free_spac
     cluster_destroy(scene.cluster);
 }
 
+Test(node_snapshot, a_job_is_not_blamed_for_the_pages_of_a_sweep_that_ends)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    struct node_group *group = node_find_group(leader->node, NODE_DATA_GROUP);
+
+    /* The first backup leaves as many free pages in the file as a job may pin. */
+    leave_little_space(leader);
+    leader->holds_snapshots = true;
+    (void)begin_backup(leader);
+    uint64_t free_pages_bytes = write_until_aborted(&scene, NODE_JOB_BACKUP);
+    leader->holds_snapshots = false;
+    for (uint32_t i = 0; i < 3; i++) flush_once(&scene);
+
+    /* They count as those of a sweep, which the next flush ends. */
+    leader->holds_snapshots = true;
+    (void)begin_backup(leader);
+    group->flush.kept_bytes = free_pages_bytes;
+    cluster_pass(scene.cluster, 200 * CLUSTER_MS);
+    cr_assert_gt(write_until_aborted(&scene, NODE_JOB_BACKUP), LITTLE_SPACE / 8);
+    cr_assert_eq(group->flush.kept_bytes, 0);
+    leader->holds_snapshots = false;
+    cluster_destroy(scene.cluster);
+}
+
 Test(node_snapshot, a_job_that_begins_just_after_the_disk_has_filled_gets_a_low_limit)
 {
     struct scene scene = formed();
