@@ -2,7 +2,7 @@
 """Runs the same load against several local databases in turn, and prints medians and ratios.
 
 A side is a database to measure, written KIND[@PATH][,OPTION...]. The options are passed to its
-server. Ratios are to the first side.
+server. With --shards, each shard has the nodes of its kind. Ratios are to the first side.
   trilith[@BUILD]   three nodes, puts in sessions; BUILD is the build directory of another version
                     (default: this build)
   keyed[@BUILD]     the same, with a new Idempotency-Key for each put instead of sessions
@@ -140,6 +140,8 @@ class Trilith:
     options = ()  # additional options for trilith-bench
 
     def __init__(self, build, options, machines=LOOPBACK, count=3, secured=False):
+        if "--shards" in options:
+            count *= int(options[options.index("--shards") + 1])
         self.disks = machines.new_disks(count)
         self.cluster = PlacedCluster(machines, count, options, secured)
         for node, disk in zip(self.cluster.nodes, self.disks):

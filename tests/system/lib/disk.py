@@ -134,7 +134,7 @@ class Image:
         with open(self.file, "wb") as f:
             f.truncate(size)
         options = ["-F", "-m", "0"] if file_system == "ext4" else []
-        subprocess.run([f"mkfs.{file_system}", "-q", *options, self.file], check=True)
+        run(f"mkfs.{file_system}", "-q", *options, self.file)
         os.mkdir(self.dir)
         if mount:
             subprocess.run(["mount", "-o", "loop", self.file, self.dir], check=True)
