@@ -43,7 +43,7 @@ pytestmark = [
 ]
 
 ARCHIVES = pathlib.Path(ROOT, "tests", "system", "stored_formats")
-CLOSED_VERSIONS = [7, 8]
+CLOSED_VERSIONS = [7, 8, 9]
 COMMITS = ["573e78cd", "8df92db6"]  # builds with the formats 7 and 8
 KINDS = {"single": [], "sharded": ["--shards", "1"]}
 TTL_S = 1_000_000_000
@@ -107,6 +107,14 @@ def write_compound_transaction(node, name):
     assert expect(node.request("POST", "/v3/kv/txn", json.dumps(txn)), 200).json()["succeeded"]
 
 
+def write_long_part(cluster, name):
+    """Commits a transaction across tablets, one of which gets more than 128 operations."""
+    deletes = [{"op": "delete", "key": f"{name}/{{long}}{n}"} for n in range(200)]
+    keys = [f"{name}/{{long}}", *(f"{name}/short/{n}" for n in range(3))]
+    puts = [{"op": "put", "key": key, "value": key} for key in keys]
+    cluster.trilith("txn", json.dumps({"then": deletes + puts}))
+
+
 def write_users(cluster, name):
     """Creates a user with a password and a role, a blocked name, and a key with a partner's lease."""
     node = cluster.node
@@ -142,6 +150,12 @@ def write_data(cluster, kind, name):
     )
     if kind == "single":
         write_compound_transaction(node, name)
+    else:
+        write_long_part(cluster, name)
+    for element in '"first"', "2":
+        headers = {"Content-Type": "application/json"}
+        node.request("POST", f"/v1/kv/{name}/list?op=append", element, headers)
+    assert node.get(f"{name}/list").json() == ["first", 2]
 
     lease = cluster.trilith("lease", "grant", "--ttl", str(TTL_S), "--tag", name)
     cluster.trilith("put", f"{name}/{{{name}}}", "leased", "--lease", lease)
