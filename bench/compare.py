@@ -40,6 +40,7 @@ redis-server.
 import argparse
 import contextlib
 import functools
+import itertools
 import json
 import os
 import random
@@ -126,10 +127,9 @@ class PlacedCluster(Cluster):
         super().__init__(count, options, env, start=False, secured=secured)
 
     def make_nodes(self, count):
-        nodes = [
-            Node(self, port, host) for port, host in zip(free_ports(count), self.machines.hosts)
-        ]
-        for node, wrapper in zip(nodes, self.machines.wrappers):
+        hosts = itertools.cycle(self.machines.hosts)
+        nodes = [Node(self, port, host) for port, host in zip(free_ports(count), hosts)]
+        for node, wrapper in zip(nodes, itertools.cycle(self.machines.wrappers)):
             node.wrapper = wrapper
         return nodes
 
@@ -140,8 +140,8 @@ class Trilith:
     options = ()  # additional options for trilith-bench
 
     def __init__(self, build, options, machines=LOOPBACK, count=3, secured=False):
-        if "--shards" in options:
-            count *= int(options[options.index("--shards") + 1])
+        self.shards = int(options[options.index("--shards") + 1]) if "--shards" in options else 1
+        count *= self.shards
         self.disks = machines.new_disks(count)
         self.cluster = PlacedCluster(machines, count, options, secured)
         for node, disk in zip(self.cluster.nodes, self.disks):
@@ -167,7 +167,8 @@ class Trilith:
             self.options += ("--token-file", token_file, "--ca", self.cluster.keys.ca_file)
 
     def leader(self):
-        return self.cluster.leader().address
+        """Several shards have no common leader, so any node stands in for it."""
+        return self.addresses[0] if self.shards > 1 else self.cluster.leader().address
 
     @property
     def addresses(self):

@@ -119,7 +119,8 @@ def measure_empty_side(name, path, keys):
             return 0, (cpu_us(side.pids()) - started_us) / 1e6
 
         _, own_us = run_import(side, path, "created", keys)
-        side.cluster.wait_equal()
+        if side.shards == 1:  # Otherwise the nodes have different tablets.
+            side.cluster.wait_equal()
         # A node flushes when it stops. Waiting for a flush would add the cost of idle nodes.
         reaped_us = children_cpu_us()
         stop(*side.cluster.nodes)
