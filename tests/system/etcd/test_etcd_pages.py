@@ -82,13 +82,21 @@ def test_each_node_counts_a_list_once(new_cluster, seed):
     generator = random.Random(seed)
     with Grpc(nodes[0]) as first, Grpc(nodes[1]) as second, Grpc(nodes[2]) as third:
         keys, revision = create_pods(first, 1000, b"old")
-        for _ in checked_pages([first, second, third], keys, b"old", revision):
+        # After these changes, a count takes a step for each key or for each change.
+        put_all(first, keys, b"new")
+        pages = checked_pages([first, second, third], keys, b"old", revision)
+        for _ in nodes:
+            next(pages)
+        counted = [steps(node) for node in nodes]
+        for _ in pages:
             churn(first, keys, generator)
+        later = [steps(node) - before for node, before in zip(nodes, counted)]
+        assert max(later) < 6 * len(keys)
+
         # The remembered counts do not apply to a later revision.
         put_all(first, [keys[-1], keys[-1] + b"+"])
         for client in (first, second, third):
             assert client.must("range", **PODS | {"key": keys[-1]}, limit=1)["count"] == 2
-    assert all(steps(node) < 4 * len(keys) for node in nodes)
     stop(*nodes)
 
 
