@@ -209,7 +209,8 @@ def commands(tmp_path, monkeypatch):
     npm.copy_files(npm.LIBRARY / "test", tmp_path, "service.mjs")
 
     # V8 would enlarge its young generation and compile code for longer than the test lasts.
-    node = ["node", "--expose-gc", "--max-semi-space-size=1", "--no-opt", "--liftoff-only"]
+    node = ["node", "--expose-gc", "--max-semi-space-size=1"]
+    node += ["--no-sparkplug", "--no-maglev", "--no-turbofan", "--liftoff-only"]
     # By default glibc keeps the freed buffers of TLS sockets, so each new peak of connections would
     # look like growth.
     python = ["env", "MALLOC_MMAP_THRESHOLD_=131072", sys.executable]
