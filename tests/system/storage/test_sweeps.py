@@ -104,10 +104,14 @@ def cut_power(nodes):
 
 
 def restart(cluster, nodes):
-    """Starts the nodes, and waits until all tables are checked and equal."""
     for node in nodes:
         node.start()
     cluster.wait_ready()
+    wait_checked(cluster, nodes)
+
+
+def wait_checked(cluster, nodes):
+    """Waits until the tables of these nodes are checked, and all tables are equal."""
     for node in nodes:
         wait_for(lambda node=node: cluster.data_group(node)["table_checked"], 60, "the check")
     wait_equal(cluster)
@@ -167,19 +171,25 @@ def test_the_peers_repair_a_table_whose_gaps_a_power_cut_has_garbled(seed):
 def test_jobs_and_power_cuts_during_sweeps_lose_nothing(settings, seed, options):
     with cluster_on_disks(3, *options) as (cluster, rows):
         path = os.path.join(cluster.dir, "backup")
-        for number in range(settings.cuts):
-            with Load(cluster, clients=2, seed=seed) as load, flood(cluster):
-                wait_for_gaps(cluster.nodes)
-                if number == 0:
-                    expect(0, "Saved", cluster.nodes, "backup", path)
-                    expect(0, "", cluster.nodes, "scrub")
-                load.wait_progress()
-                end_in_a_gap(cluster.nodes[number % 3], LOSE_AND_KILL)
-                cut_power(cluster.nodes)
+        with Load(cluster, clients=2, seed=seed) as load:
+            for number in range(settings.cuts):
+                load.resume()
+                with flood(cluster):
+                    wait_for_gaps(cluster.nodes)
+                    if number == 0:
+                        expect(0, "Saved", cluster.nodes, "backup", path)
+                        expect(0, "", cluster.nodes, "scrub")
+                    load.wait_progress()
+                    end_in_a_gap(cluster.nodes[number % 3], LOSE_AND_KILL)
+                    cut_power(cluster.nodes)
 
-            restart(cluster, cluster.nodes)
-            assert not any(map(has_seen_damage, cluster.nodes))
-            load.check()
+                for node in cluster.nodes:
+                    node.start()
+                cluster.wait_ready()
+                load.pause()  # A client repeats an append until a node responds.
+                wait_checked(cluster, cluster.nodes)
+                assert not any(map(has_seen_damage, cluster.nodes))
+                load.check()
         check_rows(cluster.nodes[0], rows)
         expect(0, "", cluster.nodes, "verify", path)
 
