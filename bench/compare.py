@@ -134,13 +134,20 @@ class PlacedCluster(Cluster):
         return nodes
 
 
+def shards_of(options):
+    """Returns the number of shards that these options of trilithd ask for."""
+    parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
+    parser.add_argument("--shards", type=int, default=1)
+    return parser.parse_known_args(options)[0].shards
+
+
 class Trilith:
     family = "kv"
 
     options = ()  # additional options for trilith-bench
 
     def __init__(self, build, options, machines=LOOPBACK, count=3, secured=False):
-        self.shards = int(options[options.index("--shards") + 1]) if "--shards" in options else 1
+        self.shards = shards_of(options)
         count *= self.shards
         self.disks = machines.new_disks(count)
         self.cluster = PlacedCluster(machines, count, options, secured)

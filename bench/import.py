@@ -32,6 +32,7 @@ import time
 
 import compare
 from lib.cluster import base_directory, cpu_us
+from lib.old_version import wait_equal
 from lib.secured import stop
 
 COLUMNS = ("puts/s", "new keys/s", "CPU of the command", "CPU of the nodes", "unchanged keys/s")
@@ -119,8 +120,7 @@ def measure_empty_side(name, path, keys):
             return 0, (cpu_us(side.pids()) - started_us) / 1e6
 
         _, own_us = run_import(side, path, "created", keys)
-        if side.shards == 1:  # Otherwise the nodes have different tablets.
-            side.cluster.wait_equal()
+        wait_equal(side.cluster)
         # A node flushes when it stops. Waiting for a flush would add the cost of idle nodes.
         reaped_us = children_cpu_us()
         stop(*side.cluster.nodes)
