@@ -122,7 +122,7 @@ clang-tidy: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
 	    -I$(top_srcdir)/tests/lib -I$(top_srcdir)/src/trilith -I$(top_srcdir)/src/trilithd $(CPPFLAGS)
 coverage:
 	$(srcdir)/scripts/install-packages
-	$(install_packages) clang libclang-rt-dev llvm
+	$(install_packages) clang-22 libclang-rt-22-dev llvm-22
 	UNIT='$(UNIT)' TIER='$(TIER)' NAME='$(NAME)' $(srcdir)/scripts/coverage coverage.build --with-h2o='$(H2O_DIR)'
 check-fresh:
 	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh

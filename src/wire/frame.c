@@ -146,7 +146,7 @@ enum tl_err hello_decode(struct bytes payload, struct hello *out_hello)
         return TL_ERR_INVALID;
     }
 
-    hello.class = (enum peer_class) class;
+    hello.class = (enum peer_class)class;
     hello.is_refused = is_refused == 1;
     hello.is_successor = is_successor == 1;
     *out_hello = hello;

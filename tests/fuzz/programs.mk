@@ -2,7 +2,7 @@
 #
 # fuzz_NAME has object files of its own, because libFuzzer needs clang and instrumented code, whatever the configuration
 # of the build is. replay_NAME shares the object files from tests/, and links the libraries of the build for the rest.
-FUZZ_CC ?= clang
+FUZZ_CC ?= clang-22
 fuzz_flags = -fsanitize=fuzzer,address,undefined -fno-sanitize-recover=all -fprofile-instr-generate -fcoverage-mapping
 fuzz_objects = $(patsubst %.c,fuzz.build/%.o,$(filter %.c,$(1)))
 fuzz_programs = $(patsubst $(srcdir)/tests/fuzz/%.c,fuzz.build/%,$(wildcard $(srcdir)/tests/fuzz/fuzz_*.c))
@@ -12,7 +12,7 @@ fuzz-programs: $(fuzz_programs)
 # Only the code with the inner loops is optimized, because instrumented code takes long to optimize.
 fuzz.build/src/base/%.o fuzz.build/src/wire/%.o fuzz.build/src/http/syntax/%.o: fuzz_optimization = -O1
 fuzz.build/%.o: %.c | src/http/etcd/etcd.pb-c.c src/http/ui_files.inc
-	$(AM_V_CC)$(MKDIR_P) $(@D) && $(FUZZ_CC) -std=c2x -g1 $(fuzz_optimization) $(fuzz_flags) \
+	$(AM_V_CC)$(MKDIR_P) $(@D) && $(FUZZ_CC) -std=c23 -g1 $(fuzz_optimization) $(fuzz_flags) \
 	    $(filter -W%,$(TL_CFLAGS) $(CFLAGS)) $(DEFS) -I. -I$(srcdir) $(libhttp_a_CPPFLAGS) $(CURL_CFLAGS) \
 	    $(OPENSSL_CFLAGS) -MMD -MP -c -o $@ $<
 -include $(shell find fuzz.build -name '*.d' 2>/dev/null)

@@ -47,7 +47,7 @@ def write_corpus(name, directory):
 
 def llvm_tool(name):
     """Returns the path of an LLVM tool that matches the compiler's version."""
-    compiler = shlex.split(os.environ.get("FUZZ_CC", "clang"))
+    compiler = shlex.split(os.environ.get("FUZZ_CC", "clang-22"))
     return subprocess.check_output([*compiler, f"-print-prog-name={name}"], text=True).strip()
 
 

@@ -85,7 +85,7 @@ def check_c() -> int:
     """Runs in the build directory, to which the compiler's options are relative."""
 
     def check(name: str) -> int:
-        done = output_of("clang-tidy-19", "--quiet", ROOT / name, "--", "-xc", *sys.argv[2:])
+        done = output_of("clang-tidy-22", "--quiet", ROOT / name, "--", "-xc", *sys.argv[2:])
         if done.returncode != 0:
             print(done.stdout, end="")
         return done.returncode

@@ -16,7 +16,7 @@ import tempfile
 MODEL = os.path.join(os.path.dirname(os.path.abspath(__file__)), "commit.pml")
 SKIPPED = 77
 # clang is preferred, because it compiles spin's verifier in a third less time than gcc.
-COMPILER = "clang" if shutil.which("clang") else "gcc"
+COMPILER = "clang-22" if shutil.which("clang-22") else "gcc"
 
 # The parameters of each configuration in which spin checks commit.pml. Sets of tablets (data
 # partitions) are bit masks: 3 means tablets 0 and 1.

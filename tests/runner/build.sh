@@ -17,22 +17,23 @@ compile() { # directory command...
     touch "$stamp"
 }
 
-build_with_sanitizers() { # directory compiler sanitizers configure-option...
+build_with_sanitizers() { # directory sanitizers configure-option...
+    local compiler=clang-22
     mkdir -p "$1"
-    if ! echo 'int main(void) { return 0; }' | "$2" -fsanitize="$3" -x c -o "$1/probe" - || ! "$1/probe"; then
-        echo "build.sh: skipped: $2 with -fsanitize=$3 does not work here"
+    if ! echo 'int main(void) { return 0; }' | $compiler -fsanitize="$2" -x c -o "$1/probe" - || ! "$1/probe"; then
+        echo "build.sh: skipped: $compiler with -fsanitize=$2 does not work here"
         exit 77
     fi
-    CC=$2 CFLAGS="-g1 -O1 -Werror" scripts/build "$1" --enable-sanitize="$3" "${@:4}"
+    CC=$compiler CFLAGS="-g1 -O1 -Werror" scripts/build "$1" --enable-sanitize="$2" "${@:3}"
 }
 
 case $1 in
 optimized) # Only make gets -Werror, because configure would keep it for later builds.
     CFLAGS="-g1 -O2" MAKEFLAGS=${WERROR:+'CFLAGS=-g1\ -O2\ -Werror'} compile build scripts/build build ;;
 asan)
-    TARGETS='system-test-needs trilith-random' build_with_sanitizers build-asan clang address,undefined --enable-verify ;;
+    TARGETS='system-test-needs trilith-random' build_with_sanitizers build-asan address,undefined --enable-verify ;;
 tsan)
-    TARGETS='system-test-needs tests/unit/test_view_threads' build_with_sanitizers build-tsan gcc thread ;;
+    TARGETS='system-test-needs tests/unit/test_view_threads' build_with_sanitizers build-tsan thread ;;
 unit) # Optimizing the unit tests takes longer than running them. The code that they test was built before.
     command=(make -s -k -j"$(nproc)" -C "$2" CFLAGS="-g1 -O0 $WERROR" check TESTS=)
     if [[ $2 == build ]]; then compile build "${command[@]}"; else "${command[@]}"; fi ;;

@@ -172,7 +172,7 @@ SECOND = [
     simulator("sim-group", watches=30, expiry=30, restarts=30, learners=10, keys=8),
     simulator("sim-versions", versions=30),
     Step("random-versions", "cd build; ./trilith-random --versions --seed 1 --seeds 24", IDLE),
-    Step("analyze", if_installed("clang-19") + "make -s -C build analyze", IDLE),
+    Step("analyze", if_installed("clang-22") + "make -s -C build analyze", IDLE),
     Step(
         "asan-random",
         "cd build-asan; ./trilith-random --seed 1001 --seeds 12",
@@ -183,7 +183,7 @@ SECOND = [
     Step("model", "tests/model/check.py", IDLE),
     Step("patches", "tests/planted/run.py --check", IDLE),
     Step("shellcheck", if_installed("shellcheck") + "tests/lint/shellcheck.sh", IDLE),
-    Step("clang-tidy", if_installed("clang-tidy-19") + "make -s -C build clang-tidy", IDLE),
+    Step("clang-tidy", if_installed("clang-tidy-22") + "make -s -C build clang-tidy", IDLE),
     Step(
         "ruff",
         if_installed("micromamba, which fetches ruff", "type micromamba")

@@ -270,9 +270,8 @@ static void choose_start(struct sim *sim, struct sim_node *node)
 bool members_can_lose(struct sim *sim, const struct sim_node *node)
 {
     const struct losses losses = {.sim = sim, .next = node->id};
-    bool can_lose = node->is_wanted && has_seat(sim, node) &&
-                    !sim->operator.is_busy && count_seats(sim) >= VOTERS_MIN_TO_WIPE &&
-                    node->disk->logs[0].exists &&
+    bool can_lose = node->is_wanted && has_seat(sim, node) && !sim->operator.is_busy &&
+                    count_seats(sim) >= VOTERS_MIN_TO_WIPE && node->disk->logs[0].exists &&
                     sim->stores_count + 2 * SIM_SMALL_NODES_MAX < SIM_SMALL_STORES_MAX;
     for (raft_group g = 0; g < sim->groups_count && can_lose; g++) {
         can_lose = group_survives(sim, g, &losses);

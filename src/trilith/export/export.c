@@ -29,8 +29,7 @@
 
 #define PAGE_ROWS_MAX 1000u
 
-struct export
-{
+struct export {
     struct cli *cli;
     bool is_local;
     struct trilith_scan_options options; /* the range and the position */

@@ -8,10 +8,10 @@
 
 #include "../../http/syntax/parse.h"
 
-static const char *const format_names[] = {
-    [IMPORT_EXPORT] = "export", [IMPORT_LINES] = "lines", [IMPORT_ARRAY] = "array",
-    [IMPORT_OBJECT] = "object", [IMPORT_ENV] = "env",     [IMPORT_ETCD] = "etcd",
-    [IMPORT_CONSUL] = "consul"};
+static const char *const format_names[] = {[IMPORT_EXPORT] = "export", [IMPORT_LINES] = "lines",
+                                           [IMPORT_ARRAY] = "array",   [IMPORT_OBJECT] = "object",
+                                           [IMPORT_ENV] = "env",       [IMPORT_ETCD] = "etcd",
+                                           [IMPORT_CONSUL] = "consul"};
 
 const char *import_format_name(enum import_format format)
 {

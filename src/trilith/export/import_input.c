@@ -444,8 +444,8 @@ static enum import_step next_member(struct import_input *input, struct import_ro
     if (input->is_too_long) return refuse_too_long(reason);
     if (!check_item(input, reason)) return IMPORT_STEP_FAILED;
 
-    const struct bytes line[IMPORT_MEMBERS_COUNT] = {
-        [IMPORT_KEY] = strbuf_bytes(&input->name), [IMPORT_VALUE] = strbuf_bytes(&input->item)};
+    const struct bytes line[IMPORT_MEMBERS_COUNT] = {[IMPORT_KEY] = strbuf_bytes(&input->name),
+                                                     [IMPORT_VALUE] = strbuf_bytes(&input->item)};
     return step_of_kind(input, import_row_of_members(line, out_row, reason), reason);
 }
 

@@ -273,8 +273,8 @@ enum import_kind import_row_of_text(struct bytes key, struct bytes value,
 {
     char *key_json = quote(key);
     char *value_json = quote(value);
-    const struct bytes members[IMPORT_MEMBERS_COUNT] = {
-        [IMPORT_KEY] = bytes_of(key_json), [IMPORT_VALUE] = bytes_of(value_json)};
+    const struct bytes members[IMPORT_MEMBERS_COUNT] = {[IMPORT_KEY] = bytes_of(key_json),
+                                                        [IMPORT_VALUE] = bytes_of(value_json)};
     enum import_kind kind = import_row_of_members(members, out_row, out_reason);
     free(key_json);
     free(value_json);

@@ -175,7 +175,7 @@ Test(kv_state, the_largest_row_fits)
 Test(kv_state, delete_removes_the_row_and_moves_the_revision)
 {
     put("text/plain", "cat");
-    struct kv_result deleted = delete ();
+    struct kv_result deleted = delete();
     cr_assert_eq(deleted.status, KV_DELETED);
     cr_assert_eq(deleted.revision, 3);
     cr_assert_eq(fixture.state.group.revision, 3);
@@ -186,7 +186,7 @@ Test(kv_state, delete_removes_the_row_and_moves_the_revision)
 
 Test(kv_state, delete_of_an_absent_key_changes_nothing)
 {
-    struct kv_result result = delete ();
+    struct kv_result result = delete();
     cr_assert_eq(result.status, KV_NOT_FOUND);
     cr_assert_eq(result.revision, 0);
     cr_assert_eq(fixture.state.group.revision, 1);
@@ -195,7 +195,7 @@ Test(kv_state, delete_of_an_absent_key_changes_nothing)
 Test(kv_state, a_key_that_comes_back_begins_anew)
 {
     put("text/plain", "cat");
-    delete ();
+    delete();
     struct kv_result result = put("text/plain", "cat");
     cr_assert_eq(result.status, KV_CREATED);
     cr_assert_eq(result.version, 1);
@@ -239,7 +239,7 @@ Test(kv_state, a_failed_condition_changes_nothing_and_returns_the_present_revisi
     cr_assert_eq(result.version, 1);
     cr_assert_eq(fixture.state.group.revision, revision);
     assert_value(&fixture, "k", "text/plain", "old");
-    delete ();
+    delete();
     cr_assert_eq(put_if(CONDITION_EXISTS, 0).revision, 0);
 }
 
@@ -671,10 +671,10 @@ Test(kv_state, puts_deletions_and_loads_report_their_keys)
     const size_t item_bytes = snapshot_item_bytes(env_key, row);
     cr_assert_leq(item_bytes, sizeof item);
     snapshot_item_write(item, env_key, row);
-    (void)delete ();
+    (void)delete();
     cr_assert_eq(count_changes(), 2);
 
-    cr_assert_eq(delete ().status, KV_NOT_FOUND);
+    cr_assert_eq(delete().status, KV_NOT_FOUND);
     cr_assert_eq(count_changes(), 0);
 
     const struct command load = {.type = COMMAND_LOAD,

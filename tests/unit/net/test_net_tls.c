@@ -95,7 +95,7 @@ Test(net_tls, frames_of_any_size_arrive_in_order)
     static const size_t sizes[] = {8, 16360, 16384, 65536, 65600, 3000000, 100, 131072};
     begin(SECRET_A, SECRET_B "\n" SECRET_A);
     cr_assert(world_run(are_up, NULL, 10000));
-    for (uint32_t class = 0; class < PEER_CLASSES_COUNT; class ++) {
+    for (uint32_t class = 0; class < PEER_CLASSES_COUNT; class++) {
         for (size_t i = 0; i < TL_COUNT_OF(sizes); i++) send_both_ways(class, sizes[i]);
         expect_all_in_order();
     }

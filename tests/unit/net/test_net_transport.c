@@ -404,7 +404,7 @@ static unsigned option_of(struct pump *pump, enum peer_class class, int level, i
 Test(net_transport, connections_have_a_user_timeout_and_no_tcp_keepalive)
 {
     join();
-    for (enum peer_class class = 0; class < PEER_CLASSES_COUNT; class ++) {
+    for (enum peer_class class = 0; class < PEER_CLASSES_COUNT; class++) {
         struct pump *const ends[] = {low, high};
         for (size_t i = 0; i < TL_COUNT_OF(ends); i++) {
             cr_assert_eq(option_of(ends[i], class, SOL_SOCKET, SO_KEEPALIVE), 0);

@@ -459,14 +459,14 @@ static void disconnect(struct cluster *cluster, uint32_t a, uint32_t b, bool is_
     cluster->is_connected[b][a] = false;
     cluster->sites[a].needs_turn = true;
     cluster->sites[b].needs_turn = true;
-    for (uint32_t class = 0; class < PEER_CLASSES_COUNT; class ++) {
+    for (uint32_t class = 0; class < PEER_CLASSES_COUNT; class++) {
         struct site *one = &cluster->sites[a];
         struct site *other = &cluster->sites[b];
         if (one->node != NULL) {
-            node_on_peer_down(one->node, other->id, (enum peer_class) class, is_refused);
+            node_on_peer_down(one->node, other->id, (enum peer_class)class, is_refused);
         }
         if (other->node != NULL) {
-            node_on_peer_down(other->node, one->id, (enum peer_class) class, is_refused);
+            node_on_peer_down(other->node, one->id, (enum peer_class)class, is_refused);
         }
     }
 }
@@ -557,11 +557,11 @@ static bool connect_all(struct cluster *cluster)
             cluster->is_connected[b][a] = true;
             cluster->sites[a].needs_turn = true;
             cluster->sites[b].needs_turn = true;
-            for (uint32_t class = 0; class < PEER_CLASSES_COUNT; class ++) {
+            for (uint32_t class = 0; class < PEER_CLASSES_COUNT; class++) {
                 node_on_peer_up(cluster->sites[a].node, cluster->sites[b].id,
-                                (enum peer_class) class, cluster->sites[b].formats);
+                                (enum peer_class)class, cluster->sites[b].formats);
                 node_on_peer_up(cluster->sites[b].node, cluster->sites[a].id,
-                                (enum peer_class) class, cluster->sites[a].formats);
+                                (enum peer_class)class, cluster->sites[a].formats);
             }
         }
     }

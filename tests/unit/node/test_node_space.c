@@ -20,10 +20,10 @@ static enum tl_err end_of(struct site *site, struct buf *entry)
     return write_op.err;
 }
 
-static enum tl_err delete(struct site *site, const char *key) {
-    const struct command command = {.type = COMMAND_DELETE,
-                                    .value_bytes_max = VALUE_BYTES_MAX,
-                                    .key = bytes_of(key)};
+static enum tl_err delete(struct site *site, const char *key)
+{
+    const struct command command = {
+        .type = COMMAND_DELETE, .value_bytes_max = VALUE_BYTES_MAX, .key = bytes_of(key)};
     return end_of(site, command_encode(&command));
 }
 
@@ -162,12 +162,12 @@ Test(node_space, when_no_quorum_has_space_what_may_grow_is_refused_and_leadershi
     cr_assert_eq(transact(site, COMMAND_PUT, TXN_ELSE), TL_ERR_NO_SPACE);
     cr_assert_eq(transact(site, COMMAND_DELETE, TXN_ELSE), TL_OK);
     cr_assert_eq(transact(site, COMMAND_DELETE, TXN_THEN), TL_OK);
-    cr_assert_eq(delete (next_of(cluster, leader, 1), "a"), TL_OK);
+    cr_assert_eq(delete(next_of(cluster, leader, 1), "a"), TL_OK);
     cr_assert_null(site_get(site, "a"));
     cr_assert_eq(cluster_await_leader(cluster), leader, "no other node has more space");
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = RESERVE;
     pass(cluster);
-    cr_assert_eq(delete (site, "b"), TL_ERR_NO_SPACE, "below the last reserve");
+    cr_assert_eq(delete(site, "b"), TL_ERR_NO_SPACE, "below the last reserve");
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = AMPLE;
     pass(cluster);
     cr_assert_eq(site_put(site, "a", "4", NULL), TL_OK, "by itself");
@@ -186,7 +186,7 @@ Test(node_space, a_voter_that_is_gone_is_not_one_that_has_space)
     site_kill(next_of(cluster, leader, 2));
     pass(cluster);
     cr_assert_eq(site_put(site, "a", "2", NULL), TL_ERR_NO_SPACE);
-    cr_assert_eq(delete (site, "a"), TL_OK);
+    cr_assert_eq(delete(site, "a"), TL_OK);
     cluster_destroy(cluster);
 }
 
@@ -257,7 +257,7 @@ Test(node_space, a_table_at_its_limit_takes_deletions_and_opens_again)
     for (uint32_t i = 0; i < count; i++) {
         char key[16];
         snprintf(key, sizeof key, "k%u", i);
-        cr_assert_eq(delete (site, key), TL_OK);
+        cr_assert_eq(delete(site, key), TL_OK);
     }
     pass(cluster);
     put_large(site, 0, &err);
@@ -309,7 +309,7 @@ Test(node_space, a_disk_that_is_full_on_purpose_is_full_until_it_is_not)
     pass(cluster);
     struct site *site = &cluster->sites[cluster_await_leader(cluster)];
     cr_assert_eq(site_put(site, "a", "1", NULL), TL_ERR_NO_SPACE);
-    cr_assert_eq(delete (site, "a"), TL_ERR_NO_SPACE, "nor is there a last reserve");
+    cr_assert_eq(delete(site, "a"), TL_ERR_NO_SPACE, "nor is there a last reserve");
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         node_set_disk_full(cluster->sites[i].node, false);
     }
@@ -414,7 +414,7 @@ static void delete_large(struct site *site, uint32_t count)
     for (uint32_t i = 0; i < count; i++) {
         char key[16];
         snprintf(key, sizeof key, "k%u", i);
-        cr_assert_eq(delete (site, key), TL_OK);
+        cr_assert_eq(delete(site, key), TL_OK);
     }
 }
 
@@ -429,7 +429,7 @@ Test(node_space, the_unflushed_writes_of_followers_count_as_used_space)
         next_of(cluster, site->place, i)->holds_flush = true;
     uint32_t count = put_until_full(site, 200);
     cr_assert(count >= 16 && count <= 96, "%u", count);
-    cr_assert_eq(delete (site, "k0"), TL_OK);
+    cr_assert_eq(delete(site, "k0"), TL_OK);
 
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].holds_flush = false;
     pass(cluster);
@@ -490,7 +490,7 @@ Test(node_space, free_pages_lower_the_limit_of_each_kind_of_write)
     /* The copy fits only because the events of the deletions were not stored. */
     leave_free(cluster, 512 * KIB);
     cr_assert_eq(site_put(site, "a", "2", NULL), TL_ERR_NO_SPACE);
-    cr_assert_eq(delete (site, "a"), TL_OK);
+    cr_assert_eq(delete(site, "a"), TL_OK);
     cr_assert_eq(node_defrag(site->node, NODE_DATA_GROUP), TL_OK);
     pass(cluster);
     struct node_status status;
@@ -498,7 +498,7 @@ Test(node_space, free_pages_lower_the_limit_of_each_kind_of_write)
     cr_assert(!status.defrag.is_running && status.defrag.bytes_after < 256 * KIB);
 
     leave_free(cluster, 32 * KIB);
-    cr_assert_eq(delete (site, "k0"), TL_ERR_NO_SPACE);
+    cr_assert_eq(delete(site, "k0"), TL_ERR_NO_SPACE);
     cluster_destroy(cluster);
 }
 
@@ -519,7 +519,7 @@ Test(node_space, a_leader_that_refuses_deletions_hands_over_to_a_full_node_that_
     struct cluster *cluster = form_with(LITTLE, &leader);
     cluster->sites[leader].free_bytes = RESERVE;
     pass(cluster);
-    cr_assert_eq(delete (&cluster->sites[leader], "a"), TL_OK);
+    cr_assert_eq(delete(&cluster->sites[leader], "a"), TL_OK);
     cluster_destroy(cluster);
 }
 
@@ -592,7 +592,7 @@ Test(node_space, near_the_reserve_a_new_record_replaces_an_old_record)
 
     leave_free(cluster, NEAR_RESERVE);
     cr_assert_eq(delete_with_new_keys(site, 100), 0);
-    cr_assert_eq(delete (site, "a"), TL_OK);
+    cr_assert_eq(delete(site, "a"), TL_OK);
     cluster_pass(cluster, 61 * CLUSTER_S);
     cr_assert_eq(delete_with_new_keys(site, 100), 0);
     cluster_pass(cluster, 240 * CLUSTER_S);

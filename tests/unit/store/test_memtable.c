@@ -58,7 +58,7 @@ Test(memtable, find_returns_the_newest_version_at_or_below_the_index)
 {
     put_text(11, "rk", "one");
     put_text(13, "rk", "two");
-    delete (15, "rk");
+    delete(15, "rk");
     put_text(16, "rk", "three");
 
     cr_assert(!is_found("rk", 10), "nothing is said about what was before");
@@ -85,7 +85,7 @@ Test(memtable, second_put_of_the_same_entry_replaces_the_first)
     put_text(12, "rk", "second");
     assert_found("rk", 12, 12, "second");
     assert_found("rk", 11, 11, "old");
-    delete (12, "rk");
+    delete(12, "rk");
     assert_found("rk", 12, 12, NULL);
     cr_assert_eq(memtable_keys_count(memtable), 1);
 }
@@ -181,7 +181,7 @@ Test(memtable, walk_gives_every_key_once_in_order_deletions_included)
 {
     put_text(11, "rc", "c");
     put_text(12, "ra", "a");
-    delete (13, "rb");
+    delete(13, "rb");
     put_text(14, "ra", "a2");
     put_text(15, "rd", "late");
 
