@@ -3,7 +3,7 @@
 
 FROM debian:bookworm-slim AS build
 WORKDIR /src
-COPY scripts/install-packages scripts/
+COPY scripts/debian-mirror scripts/debian-packages scripts/fetch-gcc scripts/install-packages scripts/
 RUN scripts/install-packages --no-tests
 COPY . .
 ARG VERSION

@@ -44,7 +44,7 @@ dist-hook:
 	find $(distdir) -name __pycache__ -prune -exec rm -rf {} +
 	$(srcdir)/scripts/version >$(distdir)/.tarball-version
 
-AM_DISTCHECK_CONFIGURE_FLAGS = --with-h2o='$(H2O_DIR)'
+AM_DISTCHECK_CONFIGURE_FLAGS = CC='$(CC)' --with-h2o='$(H2O_DIR)'
 # trilithd contains a private libh2o, so its license notices are installed too.
 if PRIVATE_H2O
 doc_DATA = copyright.h2o

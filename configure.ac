@@ -4,8 +4,16 @@ AC_CONFIG_AUX_DIR([build-aux])
 AC_CONFIG_SRCDIR([src/base/buf.c])
 AM_INIT_AUTOMAKE([foreign subdir-objects no-dist-gzip dist-xz -Wall -Werror])
 AM_SILENT_RULES([yes])
-AC_PROG_CC
+dnl The system's default compiler may be too old, while it has a newer one, or the checkout a private copy.
+AS_IF([test -z "$CC$host_alias"], [CC=$("$srcdir/scripts/fetch-gcc" --find)])
+AC_PROG_CC([gcc-16 gcc cc])
 AC_USE_SYSTEM_EXTENSIONS
+AC_MSG_CHECKING([for GCC 16 or clang 22])
+AC_PREPROC_IFELSE([AC_LANG_SOURCE([[#if __GNUC__ < 16 && __clang_major__ < 22
+#error
+#endif]])], [AC_MSG_RESULT([yes])],
+    [AC_MSG_ERROR([$CC is too old; GCC 16 or clang 22 is required. Name one in CC. Or, on Debian and Ubuntu,
+run $srcdir/scripts/fetch-gcc, which fetches a private copy, and then run configure without CC.])])
 AM_PROG_AR
 AC_PROG_RANLIB
 AC_PROG_INSTALL
@@ -84,25 +92,17 @@ AC_ARG_ENABLE([verify], [AS_HELP_STRING([--enable-verify], [compile the slow inv
 AC_ARG_ENABLE([sanitize],
     [AS_HELP_STRING([--enable-sanitize=LIST], [-fsanitize=LIST, e.g. address,undefined])])
 
-dnl The code is C23. Debian 12's compilers, which build the package, the image and the static archive,
-dnl know that standard only by its provisional name.
-AC_MSG_CHECKING([for the option that selects C23])
-saved_CFLAGS=$CFLAGS
-for C_STANDARD in -std=c23 -std=c2x none; do
-    AS_IF([test $C_STANDARD = none], [AC_MSG_ERROR([$CC does not support C23; use GCC 16])])
-    CFLAGS="$saved_CFLAGS $C_STANDARD"
-    AC_COMPILE_IFELSE([AC_LANG_PROGRAM([], [[_Static_assert(1'000 == 1000);]])], [break])
-done
-CFLAGS=$saved_CFLAGS
-AC_MSG_RESULT([$C_STANDARD])
-
 dnl Warnings are a property of the code, not of one developer's shell. -Werror is for CI:
 dnl   make CFLAGS="-g -O2 -Werror"
 dnl A function without a prototype is an error everywhere: that is how a call into a higher layer, or
 dnl a higher room of src/node, shows.
-TL_CFLAGS="$C_STANDARD -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes \
--Wmissing-prototypes -Werror=implicit-function-declaration -Wvla -Wimplicit-fallthrough \
--fno-common -pthread -fstack-protector-strong"
+TL_WARNINGS="-Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
+-Werror=implicit-function-declaration -Wvla -Wimplicit-fallthrough"
+TL_CFLAGS="-std=c23 $TL_WARNINGS -fno-common -pthread"
+AC_SUBST([TL_WARNINGS])
+
+dnl The hardening flags are named one by one, because -fhardened differs between builds of GCC.
+TL_CFLAGS="$TL_CFLAGS -fstack-protector-strong -fstack-clash-protection -fstrict-flex-arrays=3"
 LDFLAGS="$LDFLAGS -Wl,-z,relro,-z,now"
 AS_IF([test "x$enable_verify" = xyes], [TL_CFLAGS="$TL_CFLAGS -DTL_VERIFY"])
 AS_IF([test "x$enable_sanitize" != x && test "x$enable_sanitize" != xno],
@@ -110,7 +110,7 @@ AS_IF([test "x$enable_sanitize" != x && test "x$enable_sanitize" != xno],
      LDFLAGS="$LDFLAGS -fsanitize=$enable_sanitize"],
     [dnl The checks of _FORTIFY_SOURCE would hide those of a sanitizer. A distribution may set a level.
      AS_CASE(["$CPPFLAGS $CFLAGS"], [*_FORTIFY_SOURCE*], [],
-        [TL_CFLAGS="$TL_CFLAGS -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2"])
+        [TL_CFLAGS="$TL_CFLAGS -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=3"])
      dnl See src/base/hash.c. A sanitizer would not check what the shared library reads.
      AC_CHECK_HEADER([xxh_x86dispatch.h],
         [AC_SEARCH_LIBS([XXH3_128bits_dispatch], [xxhash], [TL_CFLAGS="$TL_CFLAGS -DTL_XXH_DISPATCH"])])])

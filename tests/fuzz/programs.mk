@@ -13,7 +13,7 @@ fuzz-programs: $(fuzz_programs)
 fuzz.build/src/base/%.o fuzz.build/src/wire/%.o fuzz.build/src/http/syntax/%.o: fuzz_optimization = -O1
 fuzz.build/%.o: %.c | src/http/etcd/etcd.pb-c.c src/http/ui_files.inc
 	$(AM_V_CC)$(MKDIR_P) $(@D) && $(FUZZ_CC) -std=c23 -g1 $(fuzz_optimization) $(fuzz_flags) \
-	    $(filter -W%,$(TL_CFLAGS) $(CFLAGS)) $(DEFS) -I. -I$(srcdir) $(libhttp_a_CPPFLAGS) $(CURL_CFLAGS) \
+	    $(TL_WARNINGS) $(filter -W%,$(CFLAGS)) $(DEFS) -I. -I$(srcdir) $(libhttp_a_CPPFLAGS) $(CURL_CFLAGS) \
 	    $(OPENSSL_CFLAGS) -MMD -MP -c -o $@ $<
 -include $(shell find fuzz.build -name '*.d' 2>/dev/null)
 

@@ -129,8 +129,9 @@ def copy_sources(name):
     """Returns a new directory with the files of the source archive, configured for a build."""
     tree = BUILD / f"planted-{name}"
     require(BUILD, "make", "-s", "distdir", f"distdir={tree.name}")
-    h2o = re.search(r"(?m)^H2O_DIR = (.*)", (BUILD / "Makefile").read_text())[1]
-    require(tree, "./configure", "CFLAGS=-O1 -pipe", f"--with-h2o={h2o}")
+    variables = dict(re.findall(r"(?m)^(\w+) = (.*)", (BUILD / "Makefile").read_text()))
+    options = f"CC={variables['CC']}", "CFLAGS=-O1 -pipe", f"--with-h2o={variables['H2O_DIR']}"
+    require(tree, "./configure", *options)
 
     # Optimizing the unit tests takes longer than running them.
     (tree / "GNUmakefile").write_text("include Makefile\ntests/unit/%.o: CFLAGS = -O0 -pipe\n")

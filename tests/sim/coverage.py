@@ -82,13 +82,20 @@ def uncounted(path):
     return lines
 
 
+def gcov_of(directory):
+    """Returns the gcov that belongs to the build's compiler, because no other can read its data."""
+    with open(os.path.join(directory, "Makefile")) as makefile:
+        compiler = re.search(r"(?m)^CC = (\S+)", makefile.read())[1]
+    return re.sub(r"g?cc(?=[^/]*$)", "gcov", compiler)
+
+
 def branches_of(source, directory, path):
     """Returns how often each branch of a source file was taken, by line number."""
     found = {}
     notes = path[:-2] + ".gcda"
     if not os.path.exists(os.path.join(directory, notes)):
         return found
-    report = json.loads(run(["gcov", "-b", "-j", "-t", notes], directory))
+    report = json.loads(run([gcov_of(directory), "-b", "-j", "-t", notes], directory))
     skipped = uncounted(os.path.join(source, path))
     for file in report["files"]:
         if os.path.normpath(os.path.join(directory, file["file"])) != os.path.join(source, path):

@@ -256,7 +256,7 @@ def install_without(programs, *options, added=(), **variables):
             [os.path.join(directory, "scripts", "install-packages"), *options],
             capture_output=True,
             text=True,
-            env={**os.environ, "PATH": links, "H2O_FILES": directory, **variables},
+            env={**os.environ, "PATH": links, "H2O_FILES": directory, "CC": "cc", **variables},
         )
         assert sorted(os.listdir(directory)) == ["bin", "scripts"]
         return done
@@ -268,10 +268,12 @@ def test_missing_packages_are_named():
         PKG_CONFIG_LIBDIR="/nonexistent",
         PKG_CONFIG_PATH="",
         CHART_JS_DIR="/nonexistent",
+        CC="",
     )
     named = dict(re.findall(r"^  \w+ (\S.*?) +Debian package (\S+)$", done.stderr, re.MULTILINE))
     expected = {
         "protoc-c (or protoc and protoc-gen-c)": "protobuf-c-compiler",
+        "gcc-16 (or set CC)": "gcc-16",
         "curl": "curl",
         "lmdb": "liblmdb-dev",
         "libuv": "libuv1-dev",
