@@ -80,13 +80,13 @@ ssize_t getrandom(void *out_bytes, size_t count, unsigned flags)
 int getrusage(__rusage_who_t who, struct rusage *out_usage)
 {
     (void)syscall(SYS_getrusage, who, out_usage);
-    *out_usage = (struct rusage){0};
+    *out_usage = (struct rusage){};
     return 0;
 }
 
-__typeof__(worker_start) __wrap_worker_start;
-__typeof__(thread_start) __wrap_thread_start;
-__typeof__(log_store_has_unflushed_meta) __wrap_log_store_has_unflushed_meta;
+typeof(worker_start) __wrap_worker_start;
+typeof(thread_start) __wrap_thread_start;
+typeof(log_store_has_unflushed_meta) __wrap_log_store_has_unflushed_meta;
 
 /* Starts no thread, because iterate() executes the worker's jobs. */
 enum tl_err __wrap_worker_start(struct worker *worker)
@@ -126,7 +126,7 @@ static void open_site(uint32_t number, const char *directory, uint16_t shards_co
     struct site *site = &sites[number];
     char data_dir[PATH_MAX];
     (void)snprintf(data_dir, sizeof data_dir, "%s/%u", directory, number);
-    struct pump_options options = {0};
+    struct pump_options options = {};
     node_options_init(&options.node);
     options.node.address = seeds[number].address;
     options.node.peer_address = seeds[number].peer_address;
@@ -152,7 +152,7 @@ static void open_site(uint32_t number, const char *directory, uint16_t shards_co
                                              .idempotency_records = 262144,
                                              .connections_max = 256,
                                              .held_bytes_max = 256 * MIB};
-    struct tl_fault fault = {0};
+    struct tl_fault fault = {};
     if (uv_loop_init(&site->loop) != 0 ||
         pump_open(&options, &site->loop, &site->pump, &fault) != TL_OK ||
         http_server_open(&http, &site->loop, site->pump, &site->http, &fault) != TL_OK) {

@@ -61,7 +61,7 @@ static const struct argp_option options[] = {
      0},
     {"client-key", OPTION_CLIENT_KEY, "FILE", 0, "the key of --client-cert", 0},
     {NULL, 'h', NULL, 0, "the same as --help", -1},
-    {0},
+    {},
 };
 
 static uint32_t parse_count(struct argp_state *state, const char *text, uint32_t max)
@@ -79,7 +79,7 @@ static const struct load_family other_families[] = {
     {"kvs", "/kvs?key=bench_", "value=", "", NULL, "bench_"},
     {"redis", "bench/", "", "", &redis_protocol, NULL},
     {"etcd", "bench/", "", "", &etcd_protocol, NULL},
-    {.name = NULL},
+    {},
 };
 
 static const struct load_family *parse_family(struct argp_state *state, const char *text)

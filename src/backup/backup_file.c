@@ -22,7 +22,7 @@
 #define AT_TIME 32u
 #define AT_GROUPS 40u
 #define AT_CHECKSUM 48u
-_Static_assert(AT_CHECKSUM + HASH_BYTES == BACKUP_HEAD_BYTES, "the layout fills the head");
+static_assert(AT_CHECKSUM + HASH_BYTES == BACKUP_HEAD_BYTES, "the layout fills the head");
 #define LENGTH_BYTES 4u
 /* The format is 1 plus the numbers of the file's optional parts. */
 #define PART_LOSSES 1u
@@ -197,9 +197,8 @@ uint64_t backup_estimate_bytes(const struct backup_summary *summary)
 
 /* ---- checks ---- */
 
-__attribute__((format(printf, 3, 4))) static enum tl_err fail(struct stream *stream,
-                                                              enum tl_err err, const char *format,
-                                                              ...)
+[[gnu::format(printf, 3, 4)]] static enum tl_err fail(struct stream *stream, enum tl_err err,
+                                                      const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -322,7 +321,7 @@ void backup_writer_set_losses(struct backup_writer *writer, struct backup_losses
     TL_ASSERT(writer->stream.summary.bytes == 0);
     writer->stream.summary.head.is_partial = true;
     writer->stream.summary.losses = *losses;
-    *losses = (struct backup_losses){.truncated = 0};
+    *losses = (struct backup_losses){};
 }
 
 void backup_writer_set_journal(struct backup_writer *writer, raft_group group, struct buf *journal)
@@ -490,7 +489,7 @@ static enum tl_err read_hashed(struct stream *stream, uint8_t *at, size_t count)
 static enum tl_err read_number(struct stream *stream, uint32_t least, uint32_t most,
                                uint32_t *out_number)
 {
-    uint8_t at[LENGTH_BYTES] = {0};
+    uint8_t at[LENGTH_BYTES] = {};
     enum tl_err err = read_hashed(stream, at, sizeof at);
     uint32_t number = get_u32(at);
     bool is_valid = number >= least && number <= most;
@@ -548,7 +547,7 @@ enum tl_err backup_reader_begin(struct backup_reader *reader)
 
     /* The magic is checked even after a short read, so that a short foreign file is not reported as
      * a truncated backup. */
-    uint8_t at[BACKUP_HEAD_BYTES] = {0};
+    uint8_t at[BACKUP_HEAD_BYTES] = {};
     enum tl_err err = read_hashed(stream, at, sizeof at);
     if (err != TL_ERR_IO && memcmp(at, BACKUP_MAGIC, MAGIC_BYTES) != 0) {
         return fail(stream, TL_ERR_FOREIGN, "%s; expected the output of trilith backup",
@@ -680,7 +679,7 @@ static enum tl_err read_run(struct backup_reader *reader, struct run *run)
     /* All runs share the stream, so its checks continue from this run's position. */
     uint64_t bytes_before = stream->summary.bytes;
     stream->position = run->position;
-    struct snapshot_chunk chunk = {.id.low = 0};
+    struct snapshot_chunk chunk = {};
     enum tl_err err = read_chunk(stream, run->chunk, &chunk);
     if (err == TL_ERR_IO) return err;
     if (err != TL_OK || !hash_equal(chunk.id, run->id)) {

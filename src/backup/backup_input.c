@@ -56,7 +56,7 @@ void backup_input_close(struct backup_input *input)
     backup_reader_destroy(input->reader);
     for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) journal_clear(&input->journals[i]);
     if (input->in != NULL) (void)fclose(input->in);
-    *input = (struct backup_input){.in = NULL};
+    *input = (struct backup_input){};
 }
 
 bool backup_input_read(struct backup_input *input, const char *what,

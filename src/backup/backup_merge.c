@@ -5,8 +5,8 @@
 #include "trilith/base/progress.h"
 #include "trilith/wire/restore.h"
 
-_Static_assert(BACKUP_INPUTS_MAX > CLUSTER_MEMBERS_MAX,
-               "every member and the archive can have a file");
+static_assert(BACKUP_INPUTS_MAX > CLUSTER_MEMBERS_MAX,
+              "every member and the archive can have a file");
 
 /* The next item of an input. */
 struct cursor {

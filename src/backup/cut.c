@@ -63,7 +63,7 @@ bool cut_is_final(const struct cut_copy *copies, uint32_t count)
  * is not known to have. */
 static bool may_be_torn(const struct cut *cut, const struct tablet_step *steps, size_t count)
 {
-    uint32_t having[JOURNAL_STEP_TYPES_COUNT] = {0}, partners[TXN_BRANCHES_COUNT] = {0};
+    uint32_t having[JOURNAL_STEP_TYPES_COUNT] = {}, partners[TXN_BRANCHES_COUNT] = {};
     uint32_t recent = 0; /* the tablets with a step after which their journal has no gap */
     const struct journal_step *outcome = NULL;
     for (size_t i = 0; i < count; i++) {
@@ -118,7 +118,7 @@ static int compare_steps(const void *one, const void *other)
  * steps before the checkpoint are ignored. */
 static void find_torn_keys(struct cut *cut)
 {
-    struct strbuf all = {.count = 0};
+    struct strbuf all = {};
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
         const struct journal *journal = cut->tablets[tablet].journal;
         if (journal == NULL) continue;

@@ -38,7 +38,7 @@ static void add_written_keys(struct strbuf *keys, struct bytes part)
 /* Appends a step with the keys of `part`, which may be empty. */
 static void add_step(struct journal *journal, const struct journal_step *step, struct bytes part)
 {
-    struct strbuf keys = {.count = 0};
+    struct strbuf keys = {};
     if (part.count > 0) add_written_keys(&keys, part);
 
     struct buf *out = buf_create(STEP_HEAD_BYTES + keys.count);
@@ -226,7 +226,7 @@ void journal_clear(struct journal *journal)
     strbuf_clear(&journal->conf);
     strbuf_clear(&journal->steps);
     strbuf_clear(&journal->hashes);
-    *journal = (struct journal){.last_index = 0};
+    *journal = (struct journal){};
 }
 
 /* ---- the encoding ---- */

@@ -27,7 +27,7 @@ static bool visit_key(struct taint *taint, struct bytes key, enum use use, bool 
 {
     uint8_t space[ENV_KEY_BYTES_MAX];
     struct bytes env_key = env_key_make(ENV_KEY_ROW, key, space), row;
-    struct row_header header = {.revision = 0};
+    struct row_header header = {};
     if (get(taint, env_key, &row) && row_decode(row, true, &header) != TL_OK) return true;
     if (is_skipped && use == USE_WRITE) {
         key_ranges_add_key(&taint->table->lost, env_key);

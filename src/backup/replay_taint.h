@@ -27,6 +27,6 @@ struct taint {
 };
 
 /* Applies or skips the next entry, like kv_state_apply(). */
-TL_MUST_CHECK enum tl_err taint_apply(struct taint *taint, const struct buf *entry);
+enum tl_err taint_apply(struct taint *taint, const struct buf *entry);
 
 #endif

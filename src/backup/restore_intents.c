@@ -137,5 +137,5 @@ void restore_intents_clear(struct restore_intents *intents)
     free(intents->all);
     lock_set_clear(&intents->locks);
     strbuf_clear(&intents->commits);
-    *intents = (struct restore_intents){.count = 0};
+    *intents = (struct restore_intents){};
 }

@@ -35,7 +35,7 @@ enum tl_err address_parse(struct bytes text, struct address *out_address)
     if (colon == 0) {
         return TL_ERR_INVALID;
     }
-    struct address address = {.port = 0};
+    struct address address = {};
     if (!parse_port(at + colon, text.count - colon, &address.port)) {
         return TL_ERR_INVALID;
     }

@@ -370,7 +370,7 @@ static bool check_reading(const char *value, const char *literal, struct strbuf 
 
 bool config_file_check_value(struct config_file *file)
 {
-    struct strbuf reason = {.count = 0};
+    struct strbuf reason = {};
     bool is_valid =
         check_reading((const char *)file->value.data, (const char *)file->literal.data, &reason);
     if (!is_valid) {

@@ -7,7 +7,7 @@
 #define LINE_BYTES_MAX 1024u
 #define DIGITS_MAX 20u
 
-_Thread_local volatile struct current_entry current_entry;
+thread_local volatile struct current_entry current_entry;
 
 /* Writes a decimal number, and returns its length. A signal handler must not call snprintf(). */
 static size_t put_decimal(char *out_text, uint64_t number)

@@ -13,7 +13,7 @@
 #define NAME_CHARACTERS DIGITS LETTERS "-_"
 #define ADDRESS_CHARACTERS NAME_CHARACTERS ".:[]%"
 
-_Static_assert(WORD_BYTES_MAX + sizeof "{\"to\":\"\"}" <= FAULT_COMMAND_BYTES, "a body fits");
+static_assert(WORD_BYTES_MAX + sizeof "{\"to\":\"\"}" <= FAULT_COMMAND_BYTES, "a body fits");
 
 const char fault_command_usage[] =
     "failProcess               the process dies at once\n"

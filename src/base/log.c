@@ -149,7 +149,7 @@ void log_event_v(enum log_level level, const char *event, const char *format, va
     (void)snprintf(stamp + stamp_count, sizeof stamp - stamp_count, ".%03ldZ",
                    now.tv_nsec / 1000000);
 
-    struct line line = {.count = 0};
+    struct line line = {};
     line_add_text(&line, settings.is_json ? "{\"time\":\"" : "time=");
     line_add_text(&line, stamp);
     line_add_text(&line, settings.is_json ? "\",\"level\":\"" : " level=");

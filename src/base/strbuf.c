@@ -56,7 +56,7 @@ void strbuf_cut(struct strbuf *text, size_t count)
 void strbuf_clear(struct strbuf *text)
 {
     free(text->data);
-    *text = (struct strbuf){.data = NULL};
+    *text = (struct strbuf){};
 }
 
 void strbuf_add_escaped(struct strbuf *text, struct bytes bytes)

@@ -242,7 +242,7 @@ static bool block_ended_connection(const struct trilith_client *client, int loca
     if (new_count > 0 || input.fd == CURL_SOCKET_BAD || poll(&input, 1, 0) != 1) return false;
 
     /* libcurl does not promise that the socket is that of the current transfer. */
-    struct sockaddr_in6 local = {.sin6_port = 0}; /* IPv4 has its port at the same offset. */
+    struct sockaddr_in6 local = {}; /* IPv4 has its port at the same offset. */
     socklen_t local_bytes = sizeof local;
     (void)getsockname(input.fd, (struct sockaddr *)&local, &local_bytes);
     if (ntohs(local.sin6_port) != local_port) return false;
@@ -484,7 +484,7 @@ static enum client_verdict read_cluster_id(struct trilith_client *client, uint32
                                     .path = "/v1/status",
                                     .idle_s_min = CLIENT_IDLE_S_MIN,
                                     .deadline_ms = deadline_ms};
-    struct trilith_response status = {.attempts_count = 0};
+    struct trilith_response status = {};
     enum client_verdict verdict = send_to(client, index, &request, &status);
     if (verdict != CLIENT_FINAL)
         memcpy(response->message, status.message, sizeof response->message);
@@ -713,7 +713,7 @@ enum trilith_status client_run(struct trilith_client *client, struct request *re
     enum client_verdict routed = client_direct_attempt(client, request, response);
     if (routed == CLIENT_FINAL) return client_response_status(response);
 
-    struct refusal refusal = {.waited_ms = 0};
+    struct refusal refusal = {};
     bool is_unknown = request->is_write && routed == CLIENT_MAYBE_EXECUTED;
     if (routed == CLIENT_MAYBE_EXECUTED &&
         client_is_over(clock_monotonic_ms() - request->begin_ms, client->timeout_ms, is_unknown)) {
@@ -827,7 +827,7 @@ static bool follow_once(struct trilith_client *client, struct following *followi
 {
     struct client_stream *stream = following->stream;
     stream->is_over = stream->is_broken = stream->has_served = stream->has_moved = false;
-    stream->failure = (struct trilith_response){.http_status = 0};
+    stream->failure = (struct trilith_response){};
 
     char *path = stream->begin(stream);
     if (path == NULL) {
@@ -899,7 +899,7 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
     struct following following = {.stream = stream,
                                   .deadline_ms = clock_monotonic_ms() + client->timeout_ms};
     if (!detect_copy(client)) return client_fail(out_response, TRILITH_ERROR, "out of memory");
-    *out_response = (struct trilith_response){.attempts_count = 0};
+    *out_response = (struct trilith_response){};
     memset(client->tls_failures, 0, sizeof client->tls_failures);
 
     enum trilith_status status;
@@ -942,7 +942,7 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
                                   const struct trilith_header *headers,
                                   struct trilith_response *out_response)
 {
-    *out_response = (struct trilith_response){.attempts_count = 0};
+    *out_response = (struct trilith_response){};
     if (request->path == NULL || request->path[0] != '/') {
         (void)snprintf(out_response->message, sizeof out_response->message,
                        "the path must begin with /");

@@ -50,7 +50,7 @@ enum trilith_status client_cluster_report_change(const struct trilith_client *cl
                                                  const char *from, enum trilith_status status,
                                                  struct trilith_response *out_response)
 {
-    *out_response = (struct trilith_response){.http_status = 0};
+    *out_response = (struct trilith_response){};
     describe_change(from, client->cluster.id, out_response);
     return status;
 }

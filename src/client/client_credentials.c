@@ -291,7 +291,7 @@ static char *join(const char *first, const char *separator, const char *last)
 static bool read_chain(const char *path, char **authorities,
                        char out_message[TRILITH_MESSAGE_BYTES])
 {
-    struct parts chain = {.authorities = NULL};
+    struct parts chain = {};
     if (!read_authorities(path, &chain, out_message)) return false;
     char *both = join(*authorities != NULL ? *authorities : "", "", chain.authorities);
     free(chain.authorities);
@@ -332,7 +332,7 @@ static bool load(struct trilith_credentials *credentials,
     /* The hash is taken first, so that a concurrent change causes another reload. */
     uint64_t hash = hash_files(credentials);
     const char *chain_path = credentials->paths[CLIENT_FILE_CHAIN];
-    struct parts parts = {.authorities = NULL};
+    struct parts parts = {};
     bool is_read = read_parts(options, &parts, out_message) &&
                    (chain_path == NULL || read_chain(chain_path, &parts.authorities, out_message));
 

@@ -54,7 +54,7 @@ static void ask_cluster_id(struct trilith_client *client, struct target target,
                                     .path = "/v1/tablets",
                                     .idle_s_min = CLIENT_IDLE_S_MIN,
                                     .deadline_ms = deadline_ms};
-    struct trilith_response response = {.attempts_count = 0};
+    struct trilith_response response = {};
     (void)client_transfer(client, target, &request, &response);
     client_extract_cluster_id(&response, out_id);
 }
@@ -190,7 +190,7 @@ static void refresh_replicas(struct trilith_client *client, const struct request
     if (request.deadline_ms > get->deadline_ms) request.deadline_ms = get->deadline_ms;
     const struct target own = {client->endpoints[client->endpoint], client->names,
                                client->endpoint};
-    struct trilith_response response = {.attempts_count = 0};
+    struct trilith_response response = {};
     (void)(leader != NULL ? send_directly(client, leader, &request, &response)
                           : client_transfer(client, own, &request, &response));
 

@@ -3,7 +3,6 @@
 #include "trilith/client/client_endpoint.h"
 
 #include <arpa/inet.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

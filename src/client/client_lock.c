@@ -399,7 +399,7 @@ enum trilith_status trilith_lock_acquire_with_value(struct trilith_client *clien
 {
     const struct bytes own_value = {.data = value, .count = value_bytes};
     if (lock->ttl_s == 0) return client_fail(out_response, TRILITH_USAGE, "a lock needs a TTL");
-    *out_response = (struct trilith_response){.http_status = 0};
+    *out_response = (struct trilith_response){};
     /* A waiter tolerates many errors, but the caller must learn of a change of the cluster. */
     char cluster[TRILITH_CLUSTER_BYTES];
     memcpy(cluster, client_cluster_of(client), sizeof cluster);

@@ -163,7 +163,7 @@ static void look_up(const char *host, const char *port, struct addresses *out_ad
  * stable order, so the known addresses come first, beginning with the current address. */
 static void name_update(struct name *name, const struct addresses *found)
 {
-    struct addresses merged = {.count = 0};
+    struct addresses merged = {};
     for (uint32_t i = 0; i < name->addresses.count; i++) {
         const char *hint = name->addresses.hints[(name->current + i) % name->addresses.count];
         if (addresses_contain(found, hint)) addresses_add(&merged, hint);

@@ -69,7 +69,7 @@ static enum trilith_status kv_request(struct trilith_client *client, const char 
                                       const struct trilith_header *headers, bool is_write,
                                       struct trilith_response *out_response)
 {
-    *out_response = (struct trilith_response){.http_status = 0};
+    *out_response = (struct trilith_response){};
     if (key_bytes == 0) {
         (void)snprintf(out_response->message, sizeof out_response->message, "the key is empty");
         return TRILITH_USAGE;

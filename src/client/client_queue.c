@@ -29,7 +29,7 @@
 
 struct client_kv_key client_queue_prefix(const void *key, size_t key_bytes, bool has_shards)
 {
-    struct client_kv_key prefix = {.bytes = 0};
+    struct client_kv_key prefix = {};
     if (key_bytes == 0 || key_bytes > PREFIX_BYTES_MAX - INFIX_BYTES) return prefix;
 
     const size_t stem_bytes = key_bytes + INFIX_BYTES;
@@ -49,7 +49,7 @@ struct client_kv_key client_queue_prefix(const void *key, size_t key_bytes, bool
         if (client_tag_of_key(prefix.data, prefix.bytes, &tag_bytes) == NULL) break;
         if (client_tablet_of_key(prefix.data, prefix.bytes) == tablet) return prefix;
     }
-    return (struct client_kv_key){.bytes = 0};
+    return (struct client_kv_key){};
 }
 
 static struct client_kv_key prefix_of(const struct client_queue *queue,
@@ -133,7 +133,7 @@ static enum trilith_status read_queue(struct trilith_client *client,
         options.group = client_tablet_of_key(lock->key, lock->key_bytes);
     }
 
-    *out_survey = (struct survey){.has_own_entry = false};
+    *out_survey = (struct survey){};
     for (;;) {
         client_limit_attempts(client, waiter_ttl_s(lock));
         enum trilith_status status = trilith_scan(client, &options, out_response);
@@ -295,7 +295,7 @@ enum trilith_status client_queue_stay(struct trilith_client *client,
 {
     struct client_queue *queue = client_queue_of(client);
     select_lock(queue, lock);
-    *out_response = (struct trilith_response){.http_status = 0};
+    *out_response = (struct trilith_response){};
     enum trilith_status status = TRILITH_OK;
     if (queue->lease == 0 || trilith_lock_clock_ms() >= queue->renewal_ms) {
         status = extend_lease(client, queue, lock, out_response);

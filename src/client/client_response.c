@@ -156,7 +156,7 @@ enum trilith_status client_response_status(const struct trilith_response *respon
 enum trilith_status client_fail(struct trilith_response *out_response, enum trilith_status status,
                                 const char *message)
 {
-    *out_response = (struct trilith_response){.http_status = 0};
+    *out_response = (struct trilith_response){};
     (void)snprintf(out_response->message, sizeof out_response->message, "%s", message);
     return status;
 }
@@ -165,5 +165,5 @@ void trilith_response_clear(struct trilith_response *response)
 {
     free(response->body);
     free(response->decoded);
-    *response = (struct trilith_response){.http_status = 0};
+    *response = (struct trilith_response){};
 }

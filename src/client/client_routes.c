@@ -48,7 +48,7 @@ void client_routes_clear(struct client_routes *routes)
         client_names_destroy(routes->leaders[i].names);
     }
     free(routes->replicas);
-    *routes = (struct client_routes){.hops_count = 0};
+    *routes = (struct client_routes){};
 }
 
 static void forget_tablets(struct client_routes *routes, const struct client_leader *leader)
@@ -70,7 +70,7 @@ static struct client_leader *find_slot(struct client_routes *routes, const char 
     }
     forget_tablets(routes, oldest);
     client_names_destroy(oldest->names);
-    *oldest = (struct client_leader){.names = NULL};
+    *oldest = (struct client_leader){};
     (void)snprintf(oldest->address, sizeof oldest->address, "%s", address);
     return oldest;
 }

@@ -132,7 +132,7 @@ libhttp_a_SOURCES += \
     src/http/syntax/text.c src/http/syntax/text.h
 
 libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS) $(NGHTTP2_CFLAGS) \
-    $(PROTOBUF_C_CFLAGS)
+    $(PROTOBUF_C_CFLAGS) --embed-dir=$(top_srcdir)/src/dashboard --embed-dir=$(CHART_JS_DIR)
 EXTRA_DIST += $(ui_files)
 
 # protobuf-c's compiler generates the structs of etcd's messages.
@@ -143,8 +143,8 @@ $(libhttp_a_OBJECTS) $(tests_unit_test_etcd_message_OBJECTS): | src/http/etcd/et
 EXTRA_DIST += src/http/etcd/etcd.proto
 CLEANFILES += src/http/etcd/etcd.pb-c.c src/http/etcd/etcd.pb-c.h
 
-# The dashboard is part of the program. Each file becomes a plain and a compressed array, and an element of
-# ui_files[]. gzip -n stores no time, so the result is reproducible.
+# The dashboard is part of the program. Each file and its compressed copy are embedded in arrays, which make up an
+# element of ui_files[]. gzip -n stores no time, so the result is reproducible.
 ui_files = src/dashboard/index.html src/dashboard/style.css src/dashboard/icon.svg src/dashboard/api.js \
     src/dashboard/app.js src/dashboard/bytes.js src/dashboard/charts.js src/dashboard/contact.js \
     src/dashboard/curl.js src/dashboard/dom.js src/dashboard/editor.js src/dashboard/entries.js \
@@ -154,18 +154,18 @@ ui_files = src/dashboard/index.html src/dashboard/style.css src/dashboard/icon.s
     src/dashboard/diff.js src/dashboard/revert.js src/dashboard/versions.js \
     src/dashboard/raft.js src/dashboard/shards.js src/dashboard/summary.js
 src/http/ui_files.inc: $(ui_files) $(CHART_JS_DIR)/chart.min.js src/http/local.mk
-	$(AM_V_GEN)$(MKDIR_P) $(@D) && { \
-	    array() { echo "static const uint8_t $$1[] = {"; od -An -v -tx1 | sed 's/ \(..\)/0x\1,/g'; echo '};'; }; \
+	$(AM_V_GEN)$(MKDIR_P) $(@D)/ui_files && { \
+	    array() { printf 'static const uint8_t %s[] = {\n#embed "%s"\n};\n' "$$@"; }; \
 	    rows=; \
 	    for file in $^; do \
 	        name=$$(basename $$file); id=$$(echo $$name | tr . _); \
 	        test $$name != local.mk || continue; \
-	        array $$id <$$file; \
-	        GZIP= gzip -9n <$$file | array $${id}_gz; \
+	        GZIP= gzip -9n <$$file >$(@D)/ui_files/$$name.gz || exit; \
+	        array $$id $$name $${id}_gz ui_files/$$name.gz; \
 	        hash=0x$$(sha256sum <$$file | cut -c1-16)u; \
 	        rows="$$rows {\"$$name\", {$$id, sizeof $$id}, {$${id}_gz, sizeof $${id}_gz}, $$hash},"; \
 	    done; \
 	    echo "static const struct ui_file ui_files[] = {$$rows};"; \
 	} >$@.new && mv $@.new $@
 src/http/status/libhttp_a-ui.$(OBJEXT): src/http/ui_files.inc
-CLEANFILES += src/http/ui_files.inc
+CLEANFILES += src/http/ui_files.inc src/http/ui_files/*.gz

@@ -78,7 +78,7 @@ void kv_attempts_clear(struct kv_attempts *attempts)
 {
     tdestroy(attempts->tree, free);
     lock_set_clear(&attempts->locks);
-    *attempts = (struct kv_attempts){.is_loaded = false};
+    *attempts = (struct kv_attempts){};
 }
 
 struct loading {
@@ -104,7 +104,7 @@ static bool load_item(void *context, struct bytes env_key, struct bytes value)
 enum tl_err kv_attempts_load(struct kv_state *state, struct kv_table *table)
 {
     static const uint8_t kind = ENV_KEY_INTENT;
-    _Static_assert(ENV_KEY_COMMIT == ENV_KEY_INTENT + 1, "one walk finds both kinds");
+    static_assert(ENV_KEY_COMMIT == ENV_KEY_INTENT + 1, "one walk finds both kinds");
 
     struct loading loading = {.attempts = &state->attempts};
     enum tl_err err = kv_table_walk(table, bytes_make(&kind, 1), load_item, &loading);

@@ -63,10 +63,10 @@ void kv_apply_check(const struct kv_apply *apply);
 /* ---- kv_attempt.c ---- */
 
 /* Executes a command of an attempt or a checkpoint for which kv_is_blocked() is false. */
-TL_MUST_CHECK enum tl_err kv_attempt_do(struct kv_apply *apply, const struct command *command,
-                                        struct kv_result *result);
+enum tl_err kv_attempt_do(struct kv_apply *apply, const struct command *command,
+                          struct kv_result *result);
 /* Indexes the intents and commit records for kv_state_load(). */
-TL_MUST_CHECK enum tl_err kv_attempts_load(struct kv_state *state, struct kv_table *table);
+enum tl_err kv_attempts_load(struct kv_state *state, struct kv_table *table);
 void kv_attempts_clear(struct kv_attempts *attempts);
 
 /* ---- kv_records.c ---- */
@@ -79,20 +79,18 @@ struct kv_record {
     struct record record;
 };
 /* Looks up the idempotency record with the hash `key`. */
-TL_MUST_CHECK enum tl_err kv_records_find(struct kv_apply *apply, struct hash128 key,
-                                          struct kv_record *out_old);
+enum tl_err kv_records_find(struct kv_apply *apply, struct hash128 key, struct kv_record *out_old);
 
 /* Evicts up to RECORD_EVICT_MAX old records for a command that needs a new record. If the new
  * record still does not fit, sets the result to KV_TOO_MANY_RECORDS. */
-TL_MUST_CHECK enum tl_err kv_records_admit(struct kv_apply *apply, const struct command *command,
-                                           struct kv_result *result);
+enum tl_err kv_records_admit(struct kv_apply *apply, const struct command *command,
+                             struct kv_result *result);
 
 /* Records the result of a request. If `old` exists, it is an earlier request of the session. */
-TL_MUST_CHECK enum tl_err kv_records_write(struct kv_apply *apply, const struct command *command,
-                                           const struct kv_record *old,
-                                           const struct kv_result *result);
+enum tl_err kv_records_write(struct kv_apply *apply, const struct command *command,
+                             const struct kv_record *old, const struct kv_result *result);
 /* Restarts the age of an existing record that has a nonce. */
-TL_MUST_CHECK enum tl_err kv_records_renew(struct kv_apply *apply, const struct kv_record *old);
+enum tl_err kv_records_renew(struct kv_apply *apply, const struct kv_record *old);
 
 /* Returns whether the result of a retry has an original_time_us. */
 static inline bool kv_retry_gets_time(const struct command *command)
@@ -101,8 +99,7 @@ static inline bool kv_retry_gets_time(const struct command *command)
 }
 
 /* Adds a record of a backup, unless its key has a record. No limit applies. */
-TL_MUST_CHECK enum tl_err kv_records_load(struct kv_apply *apply, struct bytes env_key,
-                                          struct bytes value);
+enum tl_err kv_records_load(struct kv_apply *apply, struct bytes env_key, struct bytes value);
 
 /* ---- kv_value.c (pure functions) ---- */
 
@@ -152,22 +149,19 @@ struct kv_row {
     struct bytes row; /* the whole encoded row; borrowed until kv_table_end() */
     struct row_header header;
 };
-TL_MUST_CHECK enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key,
-                                      struct kv_row *out_old);
+enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row *out_old);
 
 /* Reads any item that is encoded as a row. */
-TL_MUST_CHECK enum tl_err kv_row_read_at(struct kv_apply *apply, struct bytes env_key,
-                                         struct kv_row *out_old);
+enum tl_err kv_row_read_at(struct kv_apply *apply, struct bytes env_key, struct kv_row *out_old);
 
 /* Verifies the checksum of an existing row's value, and returns the value in *out_value. */
-TL_MUST_CHECK enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row,
-                                       struct bytes *out_value);
+enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row, struct bytes *out_value);
 
 /* Computes the new value of the row for a command that is not a delete. Sets *out_status to
  * KV_CREATED or KV_REPLACED together with *out_value, or to the reason for a refusal. */
-TL_MUST_CHECK enum tl_err kv_row_new_value(struct kv_apply *apply, const struct command *command,
-                                           const struct kv_row *old, struct kv_value *out_value,
-                                           enum kv_status *out_status);
+enum tl_err kv_row_new_value(struct kv_apply *apply, const struct command *command,
+                             const struct kv_row *old, struct kv_value *out_value,
+                             enum kv_status *out_status);
 
 /* Returns the header of the row that replaces `old`, without the checksums of value and header. */
 struct row_header kv_row_new_header(const struct kv_apply *apply, const struct command *command,
@@ -177,36 +171,35 @@ void kv_row_encode(struct row_header *header, const struct kv_value *value, uint
 
 /* Writes the new row over `old` and updates revision, count and digest of the group. Sets revision,
  * version and number of *result. */
-TL_MUST_CHECK enum tl_err kv_row_write(struct kv_apply *apply, const struct command *command,
-                                       const struct kv_row *old, const struct kv_value *value,
-                                       struct kv_result *result);
+enum tl_err kv_row_write(struct kv_apply *apply, const struct command *command,
+                         const struct kv_row *old, const struct kv_value *value,
+                         struct kv_result *result);
 
 /* Deletes the row if it exists, and sets result->status to KV_DELETED or KV_NOT_FOUND. */
-TL_MUST_CHECK enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
-                                        const struct kv_row *old, struct kv_result *result);
+enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
+                          const struct kv_row *old, struct kv_result *result);
 
 /* Records the key for kv_state_take_changed_keys(). Every change of a row must call this. */
 void kv_row_note_change(struct kv_apply *apply, struct bytes key);
 
 /* Deletes a row that exists. */
-TL_MUST_CHECK enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key,
-                                        const struct kv_row *old, bool is_expired);
+enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct kv_row *old,
+                          bool is_expired);
 
 /* Executes a COMMAND_TOUCH whose condition holds. */
-TL_MUST_CHECK enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
-                                       const struct kv_row *old, struct kv_result *result);
+enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
+                         const struct kv_row *old, struct kv_result *result);
 
 /* ---- kv_versions.c ---- */
 
 #define SWEEP_DUE_NOW 1u         /* a sweep_due_us that has always passed */
 #define KV_ITEM_WORK_BYTES 4096u /* what a changed item adds to versions_work_bytes */
 
-TL_MUST_CHECK enum tl_err kv_item_read(struct kv_apply *apply, struct versions_key key,
-                                       struct kv_row *out_old);
+enum tl_err kv_item_read(struct kv_apply *apply, struct versions_key key, struct kv_row *out_old);
 void kv_item_delete(struct kv_apply *apply, struct versions_key key, struct bytes old);
 
 /* Reads the rules for kv_state_load(). */
-TL_MUST_CHECK enum tl_err kv_rules_load(struct kv_state *state, struct kv_table *table);
+enum tl_err kv_rules_load(struct kv_state *state, struct kv_table *table);
 /* Stores the rules in memory after a change. Earlier pointers to their prefixes become invalid. */
 void kv_rules_store(struct kv_apply *apply);
 /* Returns the rule that keeps the versions of a key, or NULL. */
@@ -225,33 +218,31 @@ struct kv_index {
     struct bytes row; /* the stored index, or empty; borrowed until kv_table_end() */
     struct version_index index;
 };
-TL_MUST_CHECK enum tl_err kv_index_read(struct kv_apply *apply, struct bytes key,
-                                        struct kv_index *out_index);
+enum tl_err kv_index_read(struct kv_apply *apply, struct bytes key, struct kv_index *out_index);
 /* Stores an index once after its changes, or deletes it if no version is left. */
 void kv_index_write(struct kv_apply *apply, const struct kv_index *index);
 /* Deletes the value with this revision, unless the index has it. */
-TL_MUST_CHECK enum tl_err kv_index_release(struct kv_apply *apply, const struct kv_index *index,
-                                           uint64_t revision);
-TL_MUST_CHECK enum tl_err kv_index_drop_oldest(struct kv_apply *apply, struct kv_index *index);
+enum tl_err kv_index_release(struct kv_apply *apply, const struct kv_index *index,
+                             uint64_t revision);
+enum tl_err kv_index_drop_oldest(struct kv_apply *apply, struct kv_index *index);
 /* Appends a version at the group's clock, and stores the index. `row` is NULL for a deletion. */
-TL_MUST_CHECK enum tl_err kv_index_append(struct kv_apply *apply, const struct version_rule *rule,
-                                          struct kv_index *index, struct version version,
-                                          const struct kv_row *row);
+enum tl_err kv_index_append(struct kv_apply *apply, const struct version_rule *rule,
+                            struct kv_index *index, struct version version,
+                            const struct kv_row *row);
 
 /* Records a change that this entry has made, if a rule covers the key. `row` is the new row, or
  * NULL after a deletion. */
-TL_MUST_CHECK enum tl_err kv_versions_record(struct kv_apply *apply, struct bytes key,
-                                             enum version_change change, const struct kv_row *row);
+enum tl_err kv_versions_record(struct kv_apply *apply, struct bytes key, enum version_change change,
+                               const struct kv_row *row);
 /* Stores an item of a backup. */
-TL_MUST_CHECK enum tl_err kv_versions_load(struct kv_apply *apply, struct bytes env_key,
-                                           struct bytes row);
+enum tl_err kv_versions_load(struct kv_apply *apply, struct bytes env_key, struct bytes row);
 
 /* ---- kv_sweep.c: these functions execute a COMMAND_SWEEP and a COMMAND_PURGE ---- */
 
-TL_MUST_CHECK enum tl_err kv_sweep(struct kv_apply *apply, const struct command *command,
-                                   struct kv_result *result);
-TL_MUST_CHECK enum tl_err kv_purge(struct kv_apply *apply, const struct command *command,
-                                   struct kv_result *result);
+enum tl_err kv_sweep(struct kv_apply *apply, const struct command *command,
+                     struct kv_result *result);
+enum tl_err kv_purge(struct kv_apply *apply, const struct command *command,
+                     struct kv_result *result);
 
 /* ---- kv_deletion.c ---- */
 
@@ -272,8 +263,8 @@ struct kv_deletion {
 struct kv_deletion *kv_deletion_create(void); /* the caller calls free() */
 
 /* Adds the row of a key that exists, unless the deletion would exceed its limits. */
-TL_MUST_CHECK enum tl_err kv_deletion_add(struct kv_apply *apply, struct kv_deletion *deletion,
-                                          struct bytes key, bool is_expired, bool *out_is_added);
+enum tl_err kv_deletion_add(struct kv_apply *apply, struct kv_deletion *deletion, struct bytes key,
+                            bool is_expired, bool *out_is_added);
 
 /* A range [start, end) of keys. It selects the table items whose env key is `prefix` followed by a
  * key in the range. */
@@ -285,28 +276,24 @@ struct kv_range {
 };
 /* Adds the rows of the range to the deletion. Sets *out_next to the first key that did not fit, or
  * to an empty key. */
-TL_MUST_CHECK enum tl_err kv_deletion_add_range(struct kv_apply *apply,
-                                                struct kv_deletion *deletion,
-                                                const struct kv_range *range,
-                                                struct bytes *out_next);
-TL_MUST_CHECK enum tl_err kv_deletion_execute(struct kv_apply *apply,
-                                              const struct kv_deletion *deletion);
+enum tl_err kv_deletion_add_range(struct kv_apply *apply, struct kv_deletion *deletion,
+                                  const struct kv_range *range, struct bytes *out_next);
+enum tl_err kv_deletion_execute(struct kv_apply *apply, const struct kv_deletion *deletion);
 /* Deletes `count` rows of the deletion, starting at index `first`. */
-TL_MUST_CHECK enum tl_err kv_deletion_execute_part(struct kv_apply *apply,
-                                                   const struct kv_deletion *deletion,
-                                                   uint32_t first, uint32_t count);
+enum tl_err kv_deletion_execute_part(struct kv_apply *apply, const struct kv_deletion *deletion,
+                                     uint32_t first, uint32_t count);
 
 /* Executes a COMMAND_DELETE_RANGE. */
-TL_MUST_CHECK enum tl_err kv_delete_range(struct kv_apply *apply, const struct command *command,
-                                          struct kv_result *result);
+enum tl_err kv_delete_range(struct kv_apply *apply, const struct command *command,
+                            struct kv_result *result);
 
 /* ---- kv_lease.c ---- */
 
 /* Chooses the expiry of the row that the command writes or touches. Changes *out_status only to
  * KV_NO_LEASE or KV_NOT_OWNER. */
-TL_MUST_CHECK enum tl_err kv_expiry_choose(struct kv_apply *apply, const struct command *command,
-                                           const struct kv_row *old, struct expiry *out_expiry,
-                                           enum kv_status *out_status);
+enum tl_err kv_expiry_choose(struct kv_apply *apply, const struct command *command,
+                             const struct kv_row *old, struct expiry *out_expiry,
+                             enum kv_status *out_status);
 /* Updates the index items of a row. An absent row has no expiry. */
 void kv_expiry_change(struct kv_apply *apply, struct bytes key, struct expiry old,
                       struct expiry new);
@@ -317,23 +304,22 @@ struct kv_lease {
     struct bytes value; /* borrowed until kv_table_end() */
     struct lease lease; /* the decoded lease; its id is set even if the lease does not exist */
 };
-TL_MUST_CHECK enum tl_err kv_lease_read(struct kv_apply *apply, uint64_t id,
-                                        struct kv_lease *out_old);
+enum tl_err kv_lease_read(struct kv_apply *apply, uint64_t id, struct kv_lease *out_old);
 /* Replaces `old` by `lease`, or deletes it if `lease` is NULL. Does not change its keys. */
 void kv_lease_write(struct kv_apply *apply, const struct kv_lease *old, const struct lease *lease);
 
 /* Executes a COMMAND_GRANT, COMMAND_RENEW or COMMAND_REVOKE. */
-TL_MUST_CHECK enum tl_err kv_lease_do(struct kv_apply *apply, const struct command *command,
-                                      struct kv_result *result);
+enum tl_err kv_lease_do(struct kv_apply *apply, const struct command *command,
+                        struct kv_result *result);
 /* Executes a COMMAND_TICK. */
-TL_MUST_CHECK enum tl_err kv_lease_tick(struct kv_apply *apply, struct kv_result *result);
+enum tl_err kv_lease_tick(struct kv_apply *apply, struct kv_result *result);
 
 /* ---- kv_restore.c ---- */
 
 /* Stores the rows and leases of a COMMAND_LOAD. The status is KV_CREATED, or KV_CONDITION_FAILED if
  * a COMMAND_SEAL has already completed the restore. */
-TL_MUST_CHECK enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *command,
-                                          struct kv_result *result);
+enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *command,
+                            struct kv_result *result);
 
 /* Executes a COMMAND_SEAL, which completes a restore. The status is KV_CREATED; KV_REPLACED if the
  * group was already sealed; or KV_CONDITION_FAILED if the rows differ from the backup's, or if the
@@ -347,12 +333,12 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
 struct command kv_txn_op_command(const struct command *command, const struct txn_op *op);
 
 /* Executes a COMMAND_TXN as a whole, or not at all. */
-TL_MUST_CHECK enum tl_err kv_txn_do(struct kv_apply *apply, const struct command *command,
-                                    struct kv_result *result);
+enum tl_err kv_txn_do(struct kv_apply *apply, const struct command *command,
+                      struct kv_result *result);
 
 /* Tests the conditions of a part of a transaction across tablets. */
-TL_MUST_CHECK enum tl_err kv_txn_choose(struct kv_apply *apply, const struct command *command,
-                                        const struct txn *part, enum txn_branch *out_branch);
+enum tl_err kv_txn_choose(struct kv_apply *apply, const struct command *command,
+                          const struct txn *part, enum txn_branch *out_branch);
 
 /* The operations of one branch of such a part. */
 struct kv_branch {
@@ -362,7 +348,7 @@ struct kv_branch {
     size_t effect_bytes; /* the bytes written and returned, which kv_txn_run() increases */
 };
 /* Executes the operations as a whole, or not at all. Sets the status, number and results. */
-TL_MUST_CHECK enum tl_err kv_txn_run(struct kv_apply *apply, const struct command *command,
-                                     struct kv_branch *branch, struct kv_result *result);
+enum tl_err kv_txn_run(struct kv_apply *apply, const struct command *command,
+                       struct kv_branch *branch, struct kv_result *result);
 
 #endif

@@ -73,7 +73,7 @@ static enum tl_err queue_find(struct kv_apply *apply, uint64_t position, struct 
 {
     const struct group_state *group = &apply->group;
     TL_ASSERT(position >= group->records_first && position < group->records_next);
-    *out_queued = (struct queued){.position = 0};
+    *out_queued = (struct queued){};
 
     uint8_t buffer[QUEUE_KEY_BYTES];
     struct first_item first = {.env_key = queue_key(position, buffer)};

@@ -12,7 +12,7 @@ enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row 
 
 enum tl_err kv_row_read_at(struct kv_apply *apply, struct bytes env_key, struct kv_row *out_old)
 {
-    *out_old = (struct kv_row){.exists = false};
+    *out_old = (struct kv_row){};
     apply->cost_bytes +=
         KV_ROW_COST_BYTES * (1 + key_excess_bytes(env_key.count - 1) / SHORT_KEY_BYTES_MAX);
 

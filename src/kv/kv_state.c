@@ -68,7 +68,7 @@ void kv_state_deinit(struct kv_state *state)
     buf_release(TL_TAKE(&state->changed_keys));
     kv_attempts_clear(&state->attempts);
     buf_release(state->versions.row);
-    state->versions = (struct kv_versions){.is_loaded = false};
+    state->versions = (struct kv_versions){};
 }
 
 struct buf *kv_state_take_changed_keys(struct kv_state *state)

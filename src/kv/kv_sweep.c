@@ -173,7 +173,7 @@ static enum tl_err sweep_row(struct kv_apply *apply, struct bytes env_key, void 
 {
     struct bytes key = bytes_skip(env_key, 1);
     struct kv_row row;
-    struct kv_row copy = {.exists = false};
+    struct kv_row copy = {};
     struct kv_index index;
     enum tl_err err = kv_row_read(apply, key, &row);
     if (err == TL_OK) err = kv_index_read(apply, key, &index);

@@ -17,10 +17,10 @@
 
 #include "trilith/base/alloc.h"
 
-_Static_assert(TXN_COMPOUND_LIST_MAX *(EVENT_HEAD_BYTES + SHORT_KEY_BYTES_MAX + ROW_HEADER_BYTES +
+static_assert(TXN_COMPOUND_LIST_MAX * (EVENT_HEAD_BYTES + SHORT_KEY_BYTES_MAX + ROW_HEADER_BYTES +
                                        CONTENT_TYPE_BYTES_MAX) <=
-                   EVENT_REVISION_BYTES_MAX - TXN_EFFECT_BYTES_MAX - EVENT_PREVIOUS_BYTES_MAX,
-               "the events of any transaction fit into one revision");
+                  EVENT_REVISION_BYTES_MAX - TXN_EFFECT_BYTES_MAX - EVENT_PREVIOUS_BYTES_MAX,
+              "the events of any transaction fit into one revision");
 
 /* The plan of an operation. The steps of a nested transaction follow its own step. */
 struct step {

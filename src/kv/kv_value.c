@@ -7,6 +7,9 @@
  */
 
 #include "kv_internal.h"
+
+#include <stdckdint.h>
+
 #include "trilith/base/ascii.h"
 #include "trilith/base/decimal.h"
 
@@ -213,7 +216,7 @@ enum kv_status kv_value_append(const struct command *command, const struct kv_pr
                                struct kv_value *out_value)
 {
     TL_ASSERT(command->type == COMMAND_APPEND);
-    *out_value = (struct kv_value){.parts_count = 0};
+    *out_value = (struct kv_value){};
     if (begins_list(command, present)) {
         out_value->content_type = command->content_type;
         splice(bytes_of("[]"), 1, true, command->value, out_value);
@@ -245,7 +248,7 @@ enum kv_status kv_value_list_append(const struct command *command, const struct 
                                     struct kv_value *out_value)
 {
     TL_ASSERT(command->type == COMMAND_LIST_APPEND);
-    *out_value = (struct kv_value){.parts_count = 0};
+    *out_value = (struct kv_value){};
     size_t element_end = string_end(command->value, 0);
     if (element_end == 0 || element_end != command->value.count) {
         return KV_NOT_LIST;
@@ -317,7 +320,7 @@ enum kv_status kv_value_increment(const struct command *command, const struct kv
         out_value->content_type = present->content_type;
     }
 
-    if (__builtin_add_overflow(number, command->increment, &number)) {
+    if (ckd_add(&number, number, command->increment)) {
         return KV_OVERFLOW;
     }
     out_value->new_value = number;

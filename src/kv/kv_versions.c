@@ -60,7 +60,7 @@ static void set_rules(struct kv_versions *versions, struct buf *row)
 {
     buf_release(versions->row);
     versions->row = row;
-    versions->rules = (struct version_rules){.count = 0};
+    versions->rules = (struct version_rules){};
     if (row == NULL) return;
     struct row_header header;
     bool is_valid = row_decode(buf_bytes(row), true, &header) == TL_OK &&
@@ -246,7 +246,7 @@ enum tl_err kv_index_drop_oldest(struct kv_apply *apply, struct kv_index *index)
 static enum tl_err copy_row(struct kv_apply *apply, struct versions_key key,
                             const struct kv_row *row, bool may_exist)
 {
-    struct kv_row old = {.exists = false};
+    struct kv_row old = {};
     enum tl_err err = may_exist ? kv_item_read(apply, key, &old) : TL_OK;
     if (err != TL_OK) return err;
 

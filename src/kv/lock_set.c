@@ -71,7 +71,7 @@ void lock_set_clear(struct lock_set *set)
         buf_release(range->end);
         free(range);
     }
-    *set = (struct lock_set){.ranges = NULL};
+    *set = (struct lock_set){};
 }
 
 bool lock_set_has(const struct lock_set *set, struct bytes key)

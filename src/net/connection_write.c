@@ -25,7 +25,7 @@
 /* The size of the fragments in which a large frame is sent. A link of 20 Mbit/s takes 26 ms to send
  * a fragment, and a heartbeat may have to wait that long. */
 #define PART_BYTES (64u * 1024u)
-_Static_assert(PART_BYTES <= FRAME_PART_BYTES_MAX, "the peer takes it");
+static_assert(PART_BYTES <= FRAME_PART_BYTES_MAX, "the peer takes it");
 #define RECORDS_BYTES_MAX (PART_BYTES + FRAME_HEADER_BYTES)
 #define GATHER_PIECES_MAX 32u
 /* The number of bytes after which a connection stops sending and lets the event loop do other work.

@@ -5,7 +5,7 @@
 
 void inquiries_set_handlers(struct pump *pump, const struct inquiry_handlers *handlers)
 {
-    pump->transport.inquiries = handlers != NULL ? *handlers : (struct inquiry_handlers){0};
+    pump->transport.inquiries = handlers != NULL ? *handlers : (struct inquiry_handlers){};
 }
 
 static void notify(const struct transport *transport, uint64_t id, enum inquiry_end end,

@@ -103,11 +103,11 @@ enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_s
                                 struct tl_fault *out_fault)
 {
     const char *name = host != NULL ? host : LISTEN_EVERYWHERE;
-    struct address_list list = {.count = 0};
+    struct address_list list = {};
     enum tl_err err = resolve(name, port, &list, out_fault);
     if (err != TL_OK) return err;
 
-    struct listen_sockets sockets = {.count = 0};
+    struct listen_sockets sockets = {};
     list.count = TL_MIN(list.count, LISTEN_SOCKETS_MAX);
     int reason = listen_at_all(&list, port, &sockets);
     if (reason != 0) {
@@ -183,7 +183,7 @@ static bool is_loopback(const union socket_address *address)
 
 enum tl_err listen_check_loopback(const char *host, uint16_t port, struct tl_fault *out_fault)
 {
-    struct address_list list = {.count = 0};
+    struct address_list list = {};
     enum tl_err err = resolve(host, port, &list, out_fault);
     if (err != TL_OK) return err;
     for (uint32_t i = 0; i < list.count; i++) {

@@ -128,7 +128,7 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
         uint32_t ops_count;
         struct log_op *ops = gather(writer, jobs, &part, &ops_count);
 
-        struct tl_fault fault = {.index = 0};
+        struct tl_fault fault = {};
         uint64_t began_ns = clock_boottime_ns();
         enum tl_err err = log_store_commit(writer->store, ops, ops_count, &fault);
         uint64_t ended_ns = clock_boottime_ns();

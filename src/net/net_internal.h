@@ -50,8 +50,8 @@
 /* Starts a thread that blocks all signals but those of faults, so that the blocked signals are
  * delivered to the event loop's thread and interrupt its system calls. `name` has at most 15 bytes.
  * Returns TL_ERR_FULL if the system cannot create another thread. */
-TL_MUST_CHECK enum tl_err thread_start(pthread_t *out_thread, const char *name,
-                                       void *(*run)(void *context), void *context);
+enum tl_err thread_start(pthread_t *out_thread, const char *name, void *(*run)(void *context),
+                         void *context);
 
 /* ---- jobs, which the event loop gives to a worker thread and gets back ---- */
 
@@ -134,7 +134,7 @@ void worker_init(struct worker *worker, const char *name, struct completions *co
                  void (*execute)(struct worker *worker, struct job_list *jobs));
 /* Releases the resources of a worker whose thread was joined or never started. */
 void worker_deinit(struct worker *worker);
-TL_MUST_CHECK enum tl_err worker_start(struct worker *worker);
+enum tl_err worker_start(struct worker *worker);
 /* Appends the queued jobs to *jobs. If there are none, waits for at most timeout_ns first, or
  * until the worker is stopped. Only the worker's own thread calls this function. */
 void worker_poll(struct worker *worker, struct job_list *jobs, uint64_t timeout_ns);
@@ -151,7 +151,7 @@ bool worker_get_cpu_times(const struct worker *worker, int64_t *out_running_ns,
 /* The maximum number of log operations (each a change to one Raft group's log) in one disk
  * transaction. It bounds the transaction's size when writes accumulate because of a slow disk. */
 #define LOG_WRITER_OPS_MAX 1024u
-_Static_assert(LOG_WRITER_OPS_MAX >= NODE_GROUPS_MAX, "a single batch always fits");
+static_assert(LOG_WRITER_OPS_MAX >= NODE_GROUPS_MAX, "a single batch always fits");
 
 struct log_writer {
     struct worker worker;
@@ -576,8 +576,7 @@ void link_maybe_retire(struct link *link);
 void link_on_end(struct link *link, struct peer_connection *connection, enum connection_end how);
 void peer_on_probe_end(struct peer *peer, enum connection_end how);
 /* Handles a FRAME_PING or FRAME_PING_REPLY. Returns TL_ERR_INVALID if the payload is malformed. */
-TL_MUST_CHECK enum tl_err peer_on_ping(struct peer *peer, enum frame_type type,
-                                       struct bytes payload);
+enum tl_err peer_on_ping(struct peer *peer, enum frame_type type, struct bytes payload);
 /* Sends the keepalives that are due, and ends silent connections. Called once per second. */
 void liveness_tick(struct transport *transport);
 
@@ -658,8 +657,7 @@ struct transport {
 
 /* Starts to accept peer connections; the node must be open. Takes ownership of the listening
  * sockets, and replaces each with -1 in `sockets`. On failure, the caller must close the rest. */
-TL_MUST_CHECK enum tl_err transport_start(struct transport *transport,
-                                          struct listen_sockets *sockets);
+enum tl_err transport_start(struct transport *transport, struct listen_sockets *sockets);
 void transport_close(struct transport *transport);
 /* Connects to new peers, and sends the queued frames and messages about forming or joining a
  * cluster. Called after the node has processed its pending events. */
@@ -769,7 +767,7 @@ void pump_hold_handle(struct pump *pump, uv_handle_t *handle);
 void pump_close_handle(struct pump *pump, uv_handle_t *handle);
 
 /* ---- scheduling the node's work (turn.c) ---- */
-TL_MUST_CHECK enum tl_err turns_open(struct pump *pump);
+enum tl_err turns_open(struct pump *pump);
 void turns_close(struct pump *pump);
 void turns_set_timer(struct pump *pump, uint64_t deadline_ns);
 void pump_on_worker_ended(struct pump *pump);

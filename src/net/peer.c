@@ -417,7 +417,7 @@ static bool link_tick(struct link *link)
 
 void liveness_tick(struct transport *transport)
 {
-    _Static_assert(PEER_CLASS_RAFT == 0, "the Raft connection is judged first");
+    static_assert(PEER_CLASS_RAFT == 0, "the Raft connection is judged first");
     for (uint32_t i = 0; i < transport->peers_count; i++) {
         struct peer *peer = transport->peers[i];
         bool is_peer_silent = false;

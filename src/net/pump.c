@@ -223,7 +223,7 @@ enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop
     pump->transport.credentials = options->credentials;
     record_seeds(&pump->transport, &options->node);
 
-    struct listen_sockets sockets = {.count = 0};
+    struct listen_sockets sockets = {};
     err = bind_peers(options, node_peer_address(pump->node), &sockets, out_fault);
     if (err == TL_OK) {
         listen_sockets_describe(&sockets, pump->listening);
@@ -257,7 +257,7 @@ const struct pump_metrics *pump_get_metrics(const struct pump *pump)
 
 struct pump_disk_times pump_get_disk_times(const struct pump *pump)
 {
-    struct pump_disk_times times = {.is_known = false};
+    struct pump_disk_times times = {};
     int64_t running_ns;
     int64_t queued_ns;
 

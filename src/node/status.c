@@ -412,8 +412,8 @@ uint32_t node_get_transfers(const struct node *node,
         if (receiving->peer == node->self) continue;
         describe_receiving(node, receiving, &out_transfers[count++]);
     }
-    _Static_assert(NODE_TRANSFERS_MAX == SNAPSHOT_SENDING_MAX + SNAPSHOT_RECEIVING_MAX,
-                   "out_transfers must be large enough for all transfers");
+    static_assert(NODE_TRANSFERS_MAX == SNAPSHOT_SENDING_MAX + SNAPSHOT_RECEIVING_MAX,
+                  "out_transfers must be large enough for all transfers");
     TL_ASSERT(count <= NODE_TRANSFERS_MAX);
     return count;
 }

@@ -479,7 +479,7 @@ static bool needs_fence(const struct placement *placement, const struct raft_con
 static struct member_set find_voters(const struct placement *placement, raft_group group,
                                      const struct raft_conf *conf)
 {
-    struct member_set voters = {0};
+    struct member_set voters = {};
     for (uint32_t i = 0; i < placement->members_count; i++) {
         raft_id id = id_of(&placement->members[i]);
         const struct tablet_replica *replica =

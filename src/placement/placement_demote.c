@@ -135,7 +135,7 @@ static struct member_set restore_replica(const struct healer *healer, uint32_t t
     }
 
     const struct tablet_replica *retained = replica_of(healer, tablet, member);
-    struct member_set stand_ins = {0};
+    struct member_set stand_ins = {};
     MEMBER_SET_FOR_EACH (other, held) {
         const struct tablet_replica *replica = replica_of(healer, tablet, other);
         if (replica != NULL && retained != NULL && replica->joined == retained->left)

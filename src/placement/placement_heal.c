@@ -140,7 +140,7 @@ static void recruit(struct healer *healer, uint32_t shard, uint32_t size, struct
 {
     struct plan *plan = &healer->plan;
     struct member_set trusted = healer->at_least[HEAL_TRUSTED];
-    struct member_set neighbors = {0};
+    struct member_set neighbors = {};
     MEMBER_SET_FOR_EACH (member, lost) {
         neighbors = member_set_union(neighbors, zones_neighbors(&plan->zones, trusted, member));
     }

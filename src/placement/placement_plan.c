@@ -22,7 +22,7 @@
 /* Returns the first `count` members of the set. */
 static struct member_set set_first(struct member_set set, uint32_t count)
 {
-    struct member_set first = {0};
+    struct member_set first = {};
     MEMBER_SET_FOR_EACH (member, set) {
         if (count-- == 0) break;
         member_set_add(&first, member);
@@ -81,7 +81,7 @@ static uint64_t bytes_to_receive(const uint64_t tablet_bytes[TABLETS_COUNT], uin
 
 struct member_set plan_find_space(const struct plan *plan, uint32_t tablets, bool counts_planned)
 {
-    uint32_t lacking[CLUSTER_MEMBERS_MAX] = {0};
+    uint32_t lacking[CLUSTER_MEMBERS_MAX] = {};
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         bool is_asked = (tablets >> i & 1) != 0;
         if (!is_asked && !counts_planned) continue;
@@ -89,7 +89,7 @@ struct member_set plan_find_space(const struct plan *plan, uint32_t tablets, boo
             member_set_minus(is_asked ? plan->members : plan->replicas[i], plan->filled[i]);
         MEMBER_SET_FOR_EACH (member, receivers) lacking[member] |= 1u << i;
     }
-    struct member_set found = {0};
+    struct member_set found = {};
     MEMBER_SET_FOR_EACH (member, plan->members) {
         if ((lacking[member] & tablets) == 0 ||
             bytes_to_receive(plan->tablet_bytes, lacking[member]) < plan->spare_bytes[member]) {
@@ -118,7 +118,7 @@ static void remove_shard(struct plan *plan, uint32_t shard)
 {
     TL_ASSERT(shard >= 1 && shard <= TABLETS_COUNT);
     plan->shards &= ~(1u << shard);
-    plan->own[shard] = (struct member_set){0};
+    plan->own[shard] = (struct member_set){};
 }
 
 static uint32_t count_shards(const struct plan *plan)
@@ -147,7 +147,7 @@ uint32_t plan_replicas_max(const struct plan *plan, uint32_t shard)
 
 struct member_set plan_holders(const struct plan *plan, uint32_t tablets)
 {
-    struct member_set holders = {0};
+    struct member_set holders = {};
     for (; tablets != 0; tablets &= tablets - 1) {
         holders = member_set_union(holders, plan->replicas[__builtin_ctz(tablets)]);
     }
@@ -239,7 +239,7 @@ static void divide_members(struct plan *plan, uint32_t shards_count)
         remove_shard(plan, shard);
     }
 
-    uint32_t sizes[TABLETS_COUNT + 1] = {0};
+    uint32_t sizes[TABLETS_COUNT + 1] = {};
     uint32_t up_count = member_set_count(plan->up);
     TL_ASSERT(up_count >= shards_count);
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
@@ -294,13 +294,13 @@ static struct member_set find_spare(const struct plan *plan, struct member_set c
 {
     struct member_set spare = member_set_both(plan_unassigned(plan), candidates);
     if (!member_set_is_empty(spare)) return set_first(spare, 1);
-    struct member_set largest = {0};
+    struct member_set largest = {};
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         struct member_set up = member_set_both(plan->own[shard], plan->up);
         if (member_set_is_empty(member_set_both(up, candidates))) continue;
         if (member_set_count(up) > member_set_count(largest)) largest = up;
     }
-    if (member_set_count(largest) <= SHARD_MEMBERS_MIN) return (struct member_set){0};
+    if (member_set_count(largest) <= SHARD_MEMBERS_MIN) return (struct member_set){};
     return set_first(
         set_avoid(member_set_both(largest, candidates), set_first(largest, SHARD_MEMBERS_MIN)), 1);
 }
@@ -327,8 +327,7 @@ static void fill_empty_shards(struct plan *plan)
 struct member_set plan_recruit(struct plan *plan, uint32_t shard, uint32_t size,
                                struct member_set candidates, struct member_set preferred)
 {
-    if (size_of(plan, shard) >= size || has_stuck_tablet(plan, shard))
-        return (struct member_set){0};
+    if (size_of(plan, shard) >= size || has_stuck_tablet(plan, shard)) return (struct member_set){};
     uint32_t tablets = plan_tablets_of(plan, shard);
     struct member_set spares = member_set_both(member_set_both(plan_unassigned(plan), candidates),
                                                plan_find_space(plan, tablets, true));
@@ -370,7 +369,7 @@ static void close_vacancies(struct plan *plan)
 
 static void spread_tablets(struct plan *plan)
 {
-    uint32_t quotas[TABLETS_COUNT + 1] = {0};
+    uint32_t quotas[TABLETS_COUNT + 1] = {};
     uint32_t shards_count = count_shards(plan);
     TL_ASSERT(shards_count >= 1);
     uint32_t larger_count = TABLETS_COUNT % shards_count;
@@ -451,7 +450,7 @@ static void place_plainly(struct plan *plan, uint32_t tablet)
     wanted_count = TL_MAX(wanted_count, count_stand_ins(plan, tablet));
     wanted_count = TL_MIN(wanted_count, TABLET_REPLICAS_MAX - member_set_count(own));
     if (plan->replicas_count == 1) wanted_count = 0;
-    struct member_set with_space = {0};
+    struct member_set with_space = {};
     if (wanted_count > 0) with_space = plan_find_space(plan, 1u << tablet, true);
 
     /* Remove guests while there are too many, or while a guest lacks the space for the data and
@@ -481,7 +480,7 @@ static struct member_set select_own(const struct plan *plan, uint32_t tablet,
 {
     struct member_set own = member_set_both(able_own(plan, tablet), pool);
     struct member_set held = member_set_both(own, plan->held[tablet]);
-    struct member_set group = {0};
+    struct member_set group = {};
     zones_fill(&plan->zones, &group, member_set_both(held, plan->up), size, limit, NULL);
     zones_fill(&plan->zones, &group, held, size, limit, NULL);
     zones_fill(&plan->zones, &group, own, size, limit, NULL);
@@ -528,7 +527,7 @@ struct member_set plan_select(const struct plan *plan, uint32_t tablet, struct m
                       &group);
         if (member_set_count(group) == size) return group;
     }
-    return (struct member_set){0};
+    return (struct member_set){};
 }
 
 /* Returns whether the tablet can keep its present replicas in place of `group`, most of which seem
@@ -551,7 +550,7 @@ static bool place_in_zones(struct plan *plan, uint32_t tablet, enum spread sprea
 {
     TL_ASSERT(!plan->is_stuck[tablet]);
     struct member_set before = plan->replicas[tablet];
-    plan_set_replicas(plan, tablet, (struct member_set){0});
+    plan_set_replicas(plan, tablet, (struct member_set){});
     struct member_set pool = member_set_union(plan->up, plan->held[tablet]);
     uint32_t size_max = plan_replicas_max(plan, plan->tablets[tablet]);
     struct member_set group = plan_select(plan, tablet, pool, spread, size_max, wanted_size);
@@ -660,7 +659,7 @@ static uint32_t find_replica(const struct tablet *tablet, raft_id store)
 /* Returns the members to which the placement assigns a replica of the tablet. */
 static struct member_set holders_of(const struct placement *placement, const struct tablet *tablet)
 {
-    struct member_set holders = {0};
+    struct member_set holders = {};
     for (uint32_t i = 0; i < placement->members_count; i++) {
         uint32_t at = find_replica(tablet, store_at(placement, i));
         if (at < tablet->replicas_count && tablet->replicas[at].left == 0)
@@ -903,7 +902,7 @@ struct plan_result placement_plan_reshard(struct placement *placement, uint32_t 
         if (!plan.is_stuck[i]) plan.held[i] = member_set_both(plan.held[i], plan.up);
     }
     memset(plan.vacancies, 0, sizeof plan.vacancies);
-    plan.demoted = (struct member_set){0};
+    plan.demoted = (struct member_set){};
     divide_members(&plan, shards_count);
     return plan_finish(&plan, placement, placement->epoch + 1, outlook);
 }

@@ -39,7 +39,7 @@ static void fill_voters(const struct electorate *electorate, struct member_set *
 static struct member_set select_voters(const struct electorate *electorate, uint32_t size,
                                        uint32_t limit)
 {
-    const struct member_set none = {0};
+    const struct member_set none = {};
     struct member_set voters = none;
     fill_voters(electorate, &voters, none, size, limit);
     if (2 * member_set_count(member_set_both(voters, electorate->idle)) < size) return voters;
@@ -82,7 +82,7 @@ static struct member_set spread_voters(const struct electorate *electorate)
 void placement_plan_genesis(struct genesis *genesis)
 {
     if (!genesis_is_sharded(genesis)) return;
-    struct zones zones = {0};
+    struct zones zones = {};
     struct electorate electorate = {.zones = &zones};
     for (uint32_t i = 0; i < genesis->members_count; i++) {
         zones_add(&zones, &genesis->members[i]);
@@ -107,7 +107,7 @@ struct member_set voters_choose(const struct plan *plan, struct member_set voter
     if (is_safe(&electorate, chosen)) return chosen;
 
     /* So many members with replicas are down that the quorum needs the idle members. */
-    electorate.idle = (struct member_set){0};
+    electorate.idle = (struct member_set){};
     return spread_voters(&electorate);
 }
 

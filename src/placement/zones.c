@@ -7,7 +7,7 @@
 /* The fewest zones in which a group can survive the loss of a zone. */
 #define ZONES_MIN 3u
 
-_Static_assert(CLUSTER_MEMBERS_MAX <= UINT8_MAX, "zones and their members are counted in bytes");
+static_assert(CLUSTER_MEMBERS_MAX <= UINT8_MAX, "zones and their members are counted in bytes");
 
 void zones_add(struct zones *zones, const struct member *member)
 {
@@ -20,7 +20,7 @@ void zones_add(struct zones *zones, const struct member *member)
 
 void zones_init(struct zones *zones, const struct placement *placement)
 {
-    *zones = (struct zones){0};
+    *zones = (struct zones){};
     for (uint32_t i = 0; i < placement->members_count; i++) {
         zones_add(zones, &placement->members[i].member);
     }
@@ -38,7 +38,7 @@ struct census {
 
 static struct census census_of(const struct zones *zones, struct member_set group)
 {
-    struct census census = {0};
+    struct census census = {};
     MEMBER_SET_FOR_EACH (member, group) {
         uint32_t count = ++census.counts[zones->of[member]];
         census.size++;
@@ -60,7 +60,7 @@ bool zones_are_shared(const struct zones *zones, struct member_set set)
 
 struct member_set zones_neighbors(const struct zones *zones, struct member_set set, uint32_t member)
 {
-    struct member_set found = {0};
+    struct member_set found = {};
     MEMBER_SET_FOR_EACH (other, set) {
         if (zones->of[other] == zones->of[member]) member_set_add(&found, other);
     }
@@ -204,7 +204,7 @@ static bool mix_exchange(struct mix *mix, uint32_t number, gain_function *gain_o
     struct {
         int32_t score;
         uint32_t other, out, in;
-    } best = {0};
+    } best = {};
 
     struct member_set ours = member_set_both(shard->members, mix->movable);
     for (uint32_t other = 0; other <= TABLETS_COUNT; other++) {
@@ -291,7 +291,7 @@ bool placement_has_zones(const struct placement *placement)
 
 struct member_set zones_voters_of(const struct placement *placement, raft_group group)
 {
-    struct member_set voters = {0};
+    struct member_set voters = {};
     for (uint32_t i = 0; i < placement->members_count; i++) {
         raft_id store = store_id_raft(&placement->members[i].member.store_id);
         if (placement_wants_vote(placement, group, store)) member_set_add(&voters, i);

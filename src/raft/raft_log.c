@@ -22,9 +22,9 @@
 
 #include "trilith/base/alloc.h"
 
-_Static_assert((RAFT_LOG_RING_ENTRIES & (RAFT_LOG_RING_ENTRIES - 1)) == 0, "masked, not divided");
-_Static_assert(RAFT_UNCOMMITTED_ENTRIES_MAX + RAFT_LOG_RESERVE_ENTRIES < RAFT_LOG_RING_ENTRIES,
-               "a leader's tail fits");
+static_assert((RAFT_LOG_RING_ENTRIES & (RAFT_LOG_RING_ENTRIES - 1)) == 0, "masked, not divided");
+static_assert(RAFT_UNCOMMITTED_ENTRIES_MAX + RAFT_LOG_RESERVE_ENTRIES < RAFT_LOG_RING_ENTRIES,
+              "a leader's tail fits");
 
 static struct buf **slot(const struct raft_log *log, raft_index index)
 {

@@ -485,7 +485,7 @@ static enum tl_err use_files(struct credentials *credentials, const struct file 
     struct credentials_status status = {.generation = credentials->status.generation + 1};
     char message[SECRET_MESSAGE_BYTES];
     SSL_CTX *clients = NULL;
-    struct validity validity = {0};
+    struct validity validity = {};
     enum tl_err err = TL_OK;
 
     if (!secrets_parse(secret->text, secret->bytes, &status.secrets, message)) {

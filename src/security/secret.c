@@ -19,8 +19,8 @@
 
 #define OPEN_LINE "open"
 
-__attribute__((format(printf, 2, 3))) static bool refuse(char out_message[SECRET_MESSAGE_BYTES],
-                                                         const char *format, ...)
+[[gnu::format(printf, 2, 3)]] static bool refuse(char out_message[SECRET_MESSAGE_BYTES],
+                                                 const char *format, ...)
 {
     va_list args;
     va_start(args, format);

@@ -46,7 +46,7 @@
 #define IDENTITY_BYTES_MAX 512u
 #define STORE_ID_TRIES_MAX 8u
 
-_Static_assert(ADDRESS_BYTES_MAX + 128u < IDENTITY_BYTES_MAX, "an identity fits");
+static_assert(ADDRESS_BYTES_MAX + 128u < IDENTITY_BYTES_MAX, "an identity fits");
 
 struct data_dir {
     int lock_fd;
@@ -316,7 +316,7 @@ static enum tl_err read_contents(const char *path, struct contents *out_contents
     if (stream == NULL) {
         return fail(path, "opendir", errno, fault);
     }
-    struct contents contents = {.has_identity = false};
+    struct contents contents = {};
     const struct dirent *entry;
     errno = 0;
     while ((entry = readdir(stream)) != NULL) record_name(&contents, entry->d_name);
@@ -334,7 +334,7 @@ static enum tl_err read_contents(const char *path, struct contents *out_contents
 
 static enum tl_err check_ours(const char *path, struct tl_fault *fault)
 {
-    struct contents contents = {.has_identity = false};
+    struct contents contents = {};
     enum tl_err err = read_contents(path, &contents, fault);
     if (err != TL_OK) {
         return err;
@@ -452,7 +452,7 @@ static enum tl_err identity_parse(const char *text, size_t text_bytes, struct da
 
     char id_text[HASH_TEXT_BYTES];
     char address[ADDRESS_BYTES_MAX];
-    _Static_assert(ADDRESS_BYTES_MAX == 280 && HASH_TEXT_BYTES == 33, "the widths below");
+    static_assert(ADDRESS_BYTES_MAX == 280 && HASH_TEXT_BYTES == 33, "the widths below");
     struct store_id id;
     if (sscanf(text, "trilith-identity %u store_id %32s address %279s", &format, id_text,
                address) != 3 ||
@@ -627,7 +627,7 @@ static enum tl_err log_exists(const struct data_dir *dir, bool *out_exists, stru
 static enum tl_err identity_open(struct data_dir *dir, const char *address, struct tl_fault *fault)
 {
     char path[PATH_MAX];
-    struct contents contents = {.has_identity = false};
+    struct contents contents = {};
     bool has_log = false;
     enum tl_err err = lmdb_env_path(dir->path, NAME_IDENTITY, path, sizeof path, fault);
     if (err == TL_OK) err = read_contents(dir->path, &contents, fault);
@@ -765,7 +765,7 @@ static enum tl_err lock_to_read(struct data_dir *dir, struct tl_fault *fault)
 static enum tl_err inspect_locked(struct data_dir *dir, bool is_read_only,
                                   struct tl_fault *identity_fault, struct tl_fault *fault)
 {
-    struct contents contents = {.has_identity = false};
+    struct contents contents = {};
     char path[PATH_MAX];
     enum tl_err err = read_contents(dir->path, &contents, fault);
     if (err != TL_OK) return err;
@@ -830,7 +830,7 @@ enum tl_err data_dir_open_to_read(const char *path, struct tl_fault *out_identit
 enum tl_err data_dir_open_to_recover(const char *path, struct data_dir **out_dir,
                                      struct tl_fault *out_fault)
 {
-    struct contents contents = {.has_identity = false};
+    struct contents contents = {};
     enum tl_err err = read_contents(path, &contents, out_fault);
     if (contents.is_exchanging || contents.is_moving) {
         struct data_dir *dir = create(path, out_fault);

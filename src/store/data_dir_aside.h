@@ -14,10 +14,8 @@
 /* Returns false for the entries of a data directory that stay when its store is set aside. */
 bool data_dir_is_store_file(const char *name);
 /* Finishes an interrupted data_dir_set_aside(), if there is one. The caller holds the lock. */
-TL_MUST_CHECK enum tl_err data_dir_finish_move(const struct data_dir *dir,
-                                               struct tl_fault *out_fault);
+enum tl_err data_dir_finish_move(const struct data_dir *dir, struct tl_fault *out_fault);
 /* Finishes an interrupted data_dir_exchange(), if there is one. The caller holds the lock. */
-TL_MUST_CHECK enum tl_err data_dir_finish_exchange(const struct data_dir *dir,
-                                                   struct tl_fault *out_fault);
+enum tl_err data_dir_finish_exchange(const struct data_dir *dir, struct tl_fault *out_fault);
 
 #endif

@@ -170,7 +170,7 @@ enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
  * have cut off within the port. */
 static bool parse_member(const char *line, struct member *out_member)
 {
-    _Static_assert(ADDRESS_BYTES_MAX == 280, "the widths below depend on it");
+    static_assert(ADDRESS_BYTES_MAX == 280, "the widths below depend on it");
     *out_member = (struct member){.address = ""};
     struct address parsed;
     return strchr(line, '\n') != NULL &&

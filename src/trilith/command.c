@@ -58,7 +58,7 @@ const struct argp_option command_options[] = {
     {"version", OPTION_VERSION, NULL, 0, "print the version", 0},
     /* clang-format off */
     VERB_OPTION_TABLE(FLAG_ROW, KEY_ROW, VALUE_ROW, KEY_ROW)
-    {0},
+    {},
     /* clang-format on */
 };
 
@@ -107,7 +107,7 @@ static bool refuse_action(struct cli_command *command, const char *typed)
     if (meant != NULL && command->hint == NULL) {
         return command_refuse(command, "unknown action; did you mean \"%s %s\"?", name, meant);
     }
-    struct strbuf actions = {.count = 0};
+    struct strbuf actions = {};
     for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
         if (verb->action == NULL || strcmp(verb->name, name) != 0) continue;
         strbuf_printf(&actions, "%s%s", actions.count > 0 ? "|" : "", verb->action);
@@ -411,7 +411,7 @@ static void set_common_option(struct cli_command *command, int key, const struct
 #define SET_KEY(id, name, argument, field, help) \
     if (key == OPTION_##id) command->field = value->text, command->field##_bytes = value->count;
 #define SET_VALUE(id, name, argument, field, expression, help) \
-    if (key == OPTION_##id) command->field = (__typeof__(command->field))(expression);
+    if (key == OPTION_##id) command->field = (typeof(command->field))(expression);
 #define SET_OWN(id, name, argument, function, help) \
     if (key == OPTION_##id) function(value);
 

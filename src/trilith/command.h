@@ -33,7 +33,7 @@ enum {
 };
 
 __extension__ typedef unsigned __int128 option_set;
-_Static_assert(OPTIONS_END - OPTION_TIMEOUT <= 128, "each option has a bit in a set");
+static_assert(OPTIONS_END - OPTION_TIMEOUT <= 128, "each option has a bit in a set");
 
 /* An option's bit in a set of options. Sets contain only the options after OPTION_TIMEOUT. */
 #define BIT(option) ((option_set)1 << ((option) - OPTION_TIMEOUT))
@@ -97,8 +97,8 @@ extern const struct argp_option command_options[]; /* terminated by a row whose 
 
 void command_init(struct cli_command *command, struct cli *cli);
 /* Sets command->error, and returns false. */
-__attribute__((format(printf, 2, 3))) bool command_refuse(struct cli_command *command,
-                                                          const char *format, ...);
+[[gnu::format(printf, 2, 3)]] bool command_refuse(struct cli_command *command, const char *format,
+                                                  ...);
 /* Prints the error and its hint on standard error, as far as they are set. */
 void command_print_error(const struct cli_command *command);
 /* Adds the next word that is not an option: the verb, its action, or an argument. */

@@ -63,7 +63,7 @@ static const char *find_alternative(const struct verb *verb, enum source_kind ki
 static bool refuse_kind(struct cli_command *command, enum source_kind refused)
 {
     const struct verb *verb = command->verb;
-    struct strbuf list = {.count = 0};
+    struct strbuf list = {};
     for (enum source_kind kind = 0; kind < SOURCE_KINDS_COUNT; kind++) {
         if ((verb->sources & SOURCE_BIT(kind)) == 0) continue;
         const char *separator = verb->sources >> (kind + 1) == 0 ? " or " : ", ";

@@ -291,7 +291,7 @@ static bool is_for_all(const struct cli *cli)
 
 int help_run(const struct cli *cli, void (*print)(const struct cli_command *topic))
 {
-    struct cli words = {.args_count = 0};
+    struct cli words = {};
     struct cli_command topic;
     command_init(&topic, &words);
     for (int i = 0; i < cli->args_count && !is_for_all(cli); i++) {

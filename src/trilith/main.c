@@ -92,7 +92,7 @@ static const struct argp_option etcdctl_options[] = {
     {"rev", 1, "VALUE", OPTION_HIDDEN | OPTION_ARG_OPTIONAL, NULL, 0},
     {"cert", 2, "VALUE", OPTION_HIDDEN | OPTION_ARG_OPTIONAL, NULL, 0},
     {"key", 3, "VALUE", OPTION_HIDDEN | OPTION_ARG_OPTIONAL, NULL, 0},
-    {0},
+    {},
 };
 
 static error_t refuse_etcdctl_option(int key, char *text, struct argp_state *state)
@@ -105,7 +105,7 @@ static error_t refuse_etcdctl_option(int key, char *text, struct argp_state *sta
 
 static const struct argp etcdctl_argp = {.options = etcdctl_options,
                                          .parser = refuse_etcdctl_option};
-static const struct argp_child children[] = {{.argp = &etcdctl_argp}, {.argp = NULL}};
+static const struct argp_child children[] = {{.argp = &etcdctl_argp}, {}};
 static const struct argp argp = {.options = command_options,
                                  .parser = parse_option,
                                  .args_doc = "VERB [ARGUMENT...]",
@@ -198,7 +198,7 @@ int main(int argc, char **argv)
         .format = isatty(STDOUT_FILENO) != 0 ? CLI_FORMAT_TABLE : CLI_FORMAT_RAW,
         .timeout_ms = 10000,
     };
-    struct parse parse = {.info_option = 0};
+    struct parse parse = {};
     command_init(&parse.command, &cli);
     /* argp's built-in --help is disabled, because it would exit with 0 wherever it appears. */
     if (argp_parse(&argp, argc, argv, ARGP_IN_ORDER | ARGP_NO_HELP, NULL, &parse) != 0) {

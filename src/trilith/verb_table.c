@@ -420,7 +420,7 @@ const struct verb verbs[] = {
                  "help all"},
     {"version", NULL, "", "print the version", run_version, 0, 0, .is_offline = true,
      .examples = "version"},
-    {.name = NULL},
+    {},
 };
 
 const struct verb *verb_find(const char *name, const char *action)

@@ -9,7 +9,6 @@
 #ifndef TL_TRILITHD_HEAP_H
 #define TL_TRILITHD_HEAP_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -118,7 +118,7 @@ static void record_failure(void)
     backoff_count_failure();
 }
 
-static _Noreturn void exit_with(const struct prepared_line *line)
+[[noreturn]] static void exit_with(const struct prepared_line *line)
 {
     (void)!write(STDERR_FILENO, line->text, line->count);
     record_failure();
@@ -676,7 +676,7 @@ static enum tl_err try_ports(const struct options *options, struct tl_fault *out
     size_t count = list_places(options, places);
 
     /* Bind all at once: a host name and its IP address may denote the same socket address. */
-    struct listen_sockets sockets[PLACES_MAX] = {{.count = 0}};
+    struct listen_sockets sockets[PLACES_MAX] = {};
     enum tl_err err = TL_OK;
     for (size_t i = 0; i < count && err == TL_OK; i++) {
         const struct address *address = &places[i].address;

@@ -6,6 +6,7 @@
 
 #include <arpa/inet.h>
 #include <stdarg.h>
+#include <stdckdint.h>
 #include <stdio.h>
 
 #include "trilith/base/config_file.h"
@@ -72,7 +73,7 @@ static bool parse_number(enum setting_kind kind, const char *text, uint64_t *out
     uint64_t ms;
     bool has_unit = text[strspn(text, "0123456789")] != '\0';
     return (has_unit || strcmp(text, "0") == 0) && duration_parse_ms(bytes_of(text), &ms) &&
-           !__builtin_mul_overflow(ms, 1000000u, out_value);
+           !ckd_mul(out_value, ms, 1000000u);
 }
 
 /* Returns the value of a default or a bound in the table. */
@@ -141,8 +142,8 @@ static void format_peer_address(const char *address, uint32_t peer_port,
 
 /* Records why --view, --join or a related option is invalid. This is an error only for a node
  * without data, because other nodes ignore these options. The first reason is kept. */
-__attribute__((format(printf, 2, 3))) static void refuse_bootstrap(struct options *options,
-                                                                   const char *format, ...)
+[[gnu::format(printf, 2, 3)]] static void refuse_bootstrap(struct options *options,
+                                                           const char *format, ...)
 {
     if (options->bootstrap_refusal[0] != '\0') return;
     va_list args;
@@ -524,7 +525,7 @@ static enum tl_err get_data_dir(struct settings *settings, struct options *optio
     (void)text_format(options->data_dir, sizeof options->data_dir, "%s", dir->text);
 
     /* No shell expands --data-dir=~/data, or the variables of a unit or a container. */
-    struct strbuf reason = {.count = 0};
+    struct strbuf reason = {};
     enum tl_err err = TL_OK;
     if (!config_check_path(dir->text, &reason))
         err = settings_refuse(settings, "%s: %s", dir->source, (const char *)reason.data);

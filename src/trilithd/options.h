@@ -88,9 +88,8 @@ struct options {
  *
  * --help, and --version if argp_program_version is set, print and exit with 0; an option that does
  * not exist prints and exits with 2, as argp(3) does. */
-TL_MUST_CHECK enum tl_err options_parse(int argc, char **argv, char *const *environment,
-                                        uint64_t memory_bytes, struct options *out_options,
-                                        char out_message[OPTIONS_MESSAGE_BYTES]);
+enum tl_err options_parse(int argc, char **argv, char *const *environment, uint64_t memory_bytes,
+                          struct options *out_options, char out_message[OPTIONS_MESSAGE_BYTES]);
 /* Returns the memory that a node with these options may use under load, without the page cache. */
 uint64_t options_memory_needed_bytes(const struct options *options, bool is_sharded);
 

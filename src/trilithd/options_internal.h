@@ -76,12 +76,12 @@ struct settings {
     char *message;                /* the first error; a buffer of OPTIONS_MESSAGE_BYTES */
 };
 
-TL_MUST_CHECK enum tl_err settings_collect(struct settings *settings, int argc, char **argv,
-                                           char *const *environment);
+enum tl_err settings_collect(struct settings *settings, int argc, char **argv,
+                             char *const *environment);
 void settings_clear(struct settings *settings);
 
 /* Writes the message, unless there is one already, and returns TL_ERR_INVALID. */
-__attribute__((format(printf, 2, 3))) enum tl_err settings_refuse(struct settings *settings,
-                                                                  const char *format, ...);
+[[gnu::format(printf, 2, 3)]] enum tl_err settings_refuse(struct settings *settings,
+                                                          const char *format, ...);
 
 #endif

@@ -11,7 +11,7 @@
 
 #define RELOAD_INTERVAL_MS 1000u
 
-_Static_assert(OPTIONS_ALIASES_MAX < CREDENTIALS_HOSTS_MAX, "the certificate has all names");
+static_assert(OPTIONS_ALIASES_MAX < CREDENTIALS_HOSTS_MAX, "the certificate has all names");
 
 /* A core dump without secrets is not achievable: h2o, nghttp2 and OpenSSL leave copies of tokens
  * and keys in the heap, and memcpy() may leave them in registers. So there is no core dump.
@@ -104,7 +104,7 @@ enum tl_err security_open(struct security *security, const struct options *optio
 
 enum tl_err security_check(const struct options *options, struct tl_fault *out_fault)
 {
-    struct security security = {.credentials = NULL};
+    struct security security = {};
     enum tl_err err = security_open(&security, options, out_fault);
     if (security.credentials != NULL) {
         err = credentials_reload(security.credentials, out_fault);

@@ -34,15 +34,15 @@ void security_forbid_core_dumps(const struct options *options);
  * TL_ERR_NOT_FOUND  the secret file is missing or wrong; a later call may succeed.
  * TL_ERR_INVALID    other users can write the secret file, or the data directory needs a secret
  *                   and the options have none. */
-TL_MUST_CHECK enum tl_err security_open(struct security *security, const struct options *options,
-                                        struct tl_fault *out_fault);
+enum tl_err security_open(struct security *security, const struct options *options,
+                          struct tl_fault *out_fault);
 /* Checks for --check-config that all files can be used now. */
-TL_MUST_CHECK enum tl_err security_check(const struct options *options, struct tl_fault *out_fault);
+enum tl_err security_check(const struct options *options, struct tl_fault *out_fault);
 /* Marks the data directory as used with a secret, logs the credentials, and starts the reload
  * timer. The pump must be open, and the loop must not have run yet. Errors are those of
  * data_dir_mark_secured(). */
-TL_MUST_CHECK enum tl_err security_start(struct security *security, uv_loop_t *loop,
-                                         struct pump *pump, struct tl_fault *out_fault);
+enum tl_err security_start(struct security *security, uv_loop_t *loop, struct pump *pump,
+                           struct tl_fault *out_fault);
 /* Reloads the files now, after security_start(). */
 void security_reload(struct security *security);
 /* Frees the credentials. The loop must have stopped, and the pump must have been destroyed. */

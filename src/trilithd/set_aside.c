@@ -139,7 +139,7 @@ static const struct member *ask_all(const struct options *options, const struct 
                                     const struct data_dir_members *marked,
                                     const struct credentials *credentials)
 {
-    struct candidates candidates = {.count = 0};
+    struct candidates candidates = {};
     add_candidates(&candidates, options, marked->members, marked->count);
     add_candidates(&candidates, options, options->seeds, options->seeds_count);
     add_candidates(&candidates, options, &options->join, options->has_join ? 1 : 0);

@@ -18,8 +18,7 @@ enum store_repair {
  * set-aside, provided that a member confirms that the cluster can do without the store. A suspect
  * table of group 0 prevents the rebuild only if a member confirms that. Blocks while it asks the
  * members. Returns an error only if the move fails. */
-TL_MUST_CHECK enum tl_err repair_if_damaged(const struct options *options,
-                                            const struct credentials *credentials,
-                                            enum store_repair *repair, struct tl_fault *out_fault);
+enum tl_err repair_if_damaged(const struct options *options, const struct credentials *credentials,
+                              enum store_repair *repair, struct tl_fault *out_fault);
 
 #endif

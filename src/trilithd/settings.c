@@ -87,7 +87,7 @@ static void list_options(struct argp_option out_rows[ARGP_ROWS_COUNT])
                                        .doc = row->help,
                                        .group = (int)row->group};
     }
-    *next = (struct argp_option){.name = NULL};
+    *next = (struct argp_option){};
 }
 
 /* Returns the help of a setting with its default and its bounds filled in; argp frees that text.
@@ -99,7 +99,7 @@ static char *fill_help(int key, const char *text, void *input)
         return (char *)text;
 
     const struct setting_row *row = &setting_rows[key - OPTION_KEY_FIRST];
-    struct strbuf help = {.count = 0};
+    struct strbuf help = {};
     for (const char *at = text; *at != '\0';) {
         const char *value = NULL;
         if (bytes_have_prefix(bytes_of(at), bytes_of("{default}"))) value = row->default_text;
@@ -299,7 +299,7 @@ static bool apply_line(struct settings *settings, struct config_file *file,
 static enum tl_err apply_file(struct settings *settings, struct bytes content)
 {
     struct config_file file;
-    bool was_seen[SETTINGS_COUNT] = {false};
+    bool was_seen[SETTINGS_COUNT] = {};
     config_file_begin(&file, content, CONFIG_NODE);
     while (config_file_next(&file) && apply_line(settings, &file, was_seen)) continue;
 
@@ -332,7 +332,7 @@ static enum tl_err collect_file(struct settings *settings)
     if (in == NULL) {
         return refuse_unreadable(settings, errno);
     }
-    struct strbuf content = {.count = 0};
+    struct strbuf content = {};
     enum tl_err err = config_file_load(in, &content) ? apply_file(settings, strbuf_bytes(&content))
                                                      : refuse_unreadable(settings, errno);
     (void)fclose(in); /* the file was only read */

@@ -37,16 +37,16 @@
 #define CALLER_FIRST_TRY 4u
 #define CALLER_FLAGS_ALL 7u
 
-_Static_assert(TXN_EXTENDED_BYTES_MAX <= VALUE_BYTES_MAX, "no other limit for a transaction");
-_Static_assert(HEAD_BYTES_MAX + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX + VALUE_BYTES_MAX <=
-                   ENTRY_PAYLOAD_BYTES_MAX,
-               "an entry holds any command");
-_Static_assert(HEAD_BYTES_MAX + SNAPSHOT_ITEM_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_MAX,
-               "an entry holds any load command");
+static_assert(TXN_EXTENDED_BYTES_MAX <= VALUE_BYTES_MAX, "no other limit for a transaction");
+static_assert(HEAD_BYTES_MAX + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX + VALUE_BYTES_MAX <=
+                  ENTRY_PAYLOAD_BYTES_MAX,
+              "an entry holds any command");
+static_assert(HEAD_BYTES_MAX + SNAPSHOT_ITEM_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_MAX,
+              "an entry holds any load command");
 
-#define CHECK_ROW(type, number, name, class, first_format, flags)                        \
-    _Static_assert((first_format) >= FORMATS_OLDEST && (first_format) <= FORMATS_NEWEST, \
-                   "this program knows the first format of " name);
+#define CHECK_ROW(type, number, name, class, first_format, flags)                       \
+    static_assert((first_format) >= FORMATS_OLDEST && (first_format) <= FORMATS_NEWEST, \
+                  "this program knows the first format of " name);
 COMMAND_TABLE(CHECK_ROW)
 
 #define ROW(type, number, name, class, first_format, flags) \
@@ -416,7 +416,7 @@ uint8_t command_format_of(struct bytes payload)
 enum tl_err command_decode(struct bytes payload, struct command *out_command)
 {
     struct reader reader = reader_make(payload);
-    struct command command = {.has_idempotency_key = false};
+    struct command command = {};
     uint8_t format = read_u8(&reader);
     command.type = (enum command_type)read_u8(&reader);
     command.condition = (enum command_condition)read_u8(&reader);

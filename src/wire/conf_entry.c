@@ -117,7 +117,7 @@ static enum tl_err decode_genesis(struct bytes payload, struct raft_conf *out_co
         return err;
     }
 
-    struct raft_conf conf = {.epoch = 0};
+    struct raft_conf conf = {};
     for (uint32_t i = 0; i < genesis.members_count; i++) {
         raft_id id = store_id_raft(&genesis.members[i].store_id);
         if (genesis.members[i].is_non_voting) {

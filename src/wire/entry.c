@@ -16,8 +16,8 @@
 #define AT_HASH 40u /* offset of the chain hash, which covers the header bytes before it */
 #define AT_ZERO_56 56u
 
-_Static_assert(AT_ZERO_56 + 8 == ENTRY_HEADER_BYTES, "the layout fills the header");
-_Static_assert(ENTRY_HEADER_BYTES + ENTRY_PAYLOAD_BYTES_MAX <= BUF_BYTES_MAX, "fits a buf");
+static_assert(AT_ZERO_56 + 8 == ENTRY_HEADER_BYTES, "the layout fills the header");
+static_assert(ENTRY_HEADER_BYTES + ENTRY_PAYLOAD_BYTES_MAX <= BUF_BYTES_MAX, "fits a buf");
 
 static bool is_entry_type(uint8_t type)
 {

@@ -21,12 +21,11 @@
 #define REPLY_FLAG_LEASE 8u
 #define BACKFILL_HEAD_BYTES 24u
 
-_Static_assert(LEASE_PAGE_BYTES_MAX <= FETCH_RESULT_BYTES_MAX,
-               "a result holds any page of a lease");
-_Static_assert(REPLY_HEAD_BYTES + FETCH_RESULT_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
-               "a frame holds any result");
-_Static_assert(EVENT_REVISION_BYTES_MAX + 1024u * 1024u <= FRAME_PAYLOAD_BYTES_MAX,
-               "a frame holds the events of any revision");
+static_assert(LEASE_PAGE_BYTES_MAX <= FETCH_RESULT_BYTES_MAX, "a result holds any page of a lease");
+static_assert(REPLY_HEAD_BYTES + FETCH_RESULT_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
+              "a frame holds any result");
+static_assert(EVENT_REVISION_BYTES_MAX + 1024u * 1024u <= FRAME_PAYLOAD_BYTES_MAX,
+              "a frame holds the events of any revision");
 
 /* ---- rows ---- */
 
@@ -49,7 +48,7 @@ bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_heade
 
     /* A key with an empty row is a folder. */
     if (!rows->failed && is_key && row.count == 0) {
-        *out_header = (struct row_header){.revision = 0};
+        *out_header = (struct row_header){};
         *out_content_type = *out_value = row;
         return true;
     }

@@ -11,7 +11,7 @@
 #define AT_PAYLOAD_BYTES 8u
 #define AT_ZERO_12 12u
 #define AT_CHECKSUM 16u
-_Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the header");
+static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the header");
 
 #define HELLO_BYTES 56u
 #define HELLO_FORMAT 2u
@@ -38,10 +38,10 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 #define REPORT_FLAG_JOINT 1u
 #define REPORT_FLAG_REVISION 2u /* set in every entry */
 
-_Static_assert(FORWARD_HEAD_BYTES + ENTRY_PAYLOAD_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
-               "a frame holds any command");
-_Static_assert(RAFT_BATCH_HEAD_BYTES + RAFT_MESSAGE_ENCODED_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
-               "a frame holds any message");
+static_assert(FORWARD_HEAD_BYTES + ENTRY_PAYLOAD_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
+              "a frame holds any command");
+static_assert(RAFT_BATCH_HEAD_BYTES + RAFT_MESSAGE_ENCODED_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
+              "a frame holds any message");
 
 static size_t payload_bytes_max(uint8_t type)
 {
@@ -217,7 +217,7 @@ struct buf *forward_reply_encode(const struct forward_reply *reply)
     if (reply->err == TL_OK) {
         kv_result_encode(&reply->result, frame);
     } else {
-        const uint8_t none[KV_RESULT_BYTES] = {0};
+        const uint8_t none[KV_RESULT_BYTES] = {};
         write_bytes(frame, bytes_make(none, sizeof none));
     }
     frame_seal(frame, FRAME_FORWARD_REPLY);
@@ -355,7 +355,7 @@ struct buf *disk_state_encode(const struct disk_state *disk_state)
 enum tl_err disk_state_decode(struct bytes payload, struct disk_state *out_disk_state)
 {
     struct reader reader = reader_make(payload);
-    struct disk_state disk_state = {.incarnation = 0};
+    struct disk_state disk_state = {};
     uint8_t format = read_u8(&reader);
     uint8_t is_refused = read_u8(&reader);
     uint16_t zero = read_u16(&reader);

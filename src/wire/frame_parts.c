@@ -80,5 +80,5 @@ enum tl_err reassembly_add(struct reassembly *reassembly, enum frame_type type, 
 void reassembly_clear(struct reassembly *reassembly)
 {
     free(reassembly->bytes);
-    *reassembly = (struct reassembly){.bytes = NULL};
+    *reassembly = (struct reassembly){};
 }

@@ -13,11 +13,11 @@
 #define FLAG_TRAITS 1u /* in a genesis or a bootstrap message: the members' traits are encoded */
 #define TRAIT_NON_VOTING 1u
 
-_Static_assert(GENESIS_BYTES_MAX <= GROUP_STATE_CONF_BYTES_MAX, "a group's state holds a genesis");
+static_assert(GENESIS_BYTES_MAX <= GROUP_STATE_CONF_BYTES_MAX, "a group's state holds a genesis");
 
 bool store_id_is_zero(const struct store_id *id)
 {
-    const struct store_id zero = {{0}};
+    const struct store_id zero = {};
     return store_id_equal(id, &zero);
 }
 
@@ -242,7 +242,7 @@ struct buf *genesis_entry(const struct genesis *genesis, raft_group group)
 enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis)
 {
     struct reader reader = reader_make(payload);
-    struct genesis genesis = {.time_us = 0};
+    struct genesis genesis = {};
     uint8_t format = read_u8(&reader);
     uint8_t zero_1 = read_u8(&reader);
     genesis.formats = read_u8(&reader);

@@ -9,11 +9,11 @@
 #define CLUSTER_EVENT_HEAD_BYTES 28u
 #define GROUP_LIST_BYTES (sizeof " [groups ]" + GENESIS_GROUPS_MAX * sizeof "63")
 
-_Static_assert((CLUSTER_EVENT_HEAD_BYTES + CLUSTER_EVENT_KIND_BYTES_MAX +
-                CLUSTER_EVENT_TEXT_BYTES_MAX) *
-                       CLUSTER_EVENTS_MAX <=
-                   INQUIRY_REPLY_BYTES_MAX,
-               "a reply holds all cluster events");
+static_assert((CLUSTER_EVENT_HEAD_BYTES + CLUSTER_EVENT_KIND_BYTES_MAX +
+               CLUSTER_EVENT_TEXT_BYTES_MAX) *
+                      CLUSTER_EVENTS_MAX <=
+                  INQUIRY_REPLY_BYTES_MAX,
+              "a reply holds all cluster events");
 
 struct buf *inquiry_encode(const struct inquiry *inquiry)
 {
@@ -58,7 +58,7 @@ enum tl_err inquiry_decode(struct bytes payload, struct inquiry *out_inquiry)
 
 static uint64_t groups_of(raft_group group)
 {
-    _Static_assert(GENESIS_GROUPS_MAX == 64, "a set of groups has 64 bits");
+    static_assert(GENESIS_GROUPS_MAX == 64, "a set of groups has 64 bits");
     return group < GENESIS_GROUPS_MAX ? UINT64_C(1) << group : 0;
 }
 

@@ -18,9 +18,9 @@
 #define TABLET_IDS (UINT64_C(1) << 46) /* the number of ids that name one tablet */
 #define PAGE_AT_MORE 16u
 
-_Static_assert(TAGGED_ID_FIRST + (TABLETS_COUNT + 1) * TABLET_IDS <= 2 * LEASE_ID_FIRST,
-               "the ids of all tablets are generated ids");
-_Static_assert(DEADLINE_AT_SUBJECT + 1 + KEY_BYTES_MAX == ENV_KEY_BYTES_MAX, "the longest env key");
+static_assert(TAGGED_ID_FIRST + (TABLETS_COUNT + 1) * TABLET_IDS <= 2 * LEASE_ID_FIRST,
+              "the ids of all tablets are generated ids");
+static_assert(DEADLINE_AT_SUBJECT + 1 + KEY_BYTES_MAX == ENV_KEY_BYTES_MAX, "the longest env key");
 
 uint64_t deadline_of_ttl(uint64_t now_us, uint64_t ttl_s)
 {
@@ -171,7 +171,7 @@ void lease_page_set_more(struct buf *page)
 
 bool lease_page_decode(struct bytes source, struct lease_page *out_page)
 {
-    *out_page = (struct lease_page){.has_more = false};
+    *out_page = (struct lease_page){};
     if (source.count == 0) return true;
 
     struct reader reader = reader_make(source);

@@ -17,12 +17,12 @@
 #define FLAG_EXTENDED 1u /* the placement ends with the extension */
 #define EXTENSION_BYTES (TABLETS_COUNT + 8u)
 
-_Static_assert(HEAD_BYTES + 4 + GENESIS_BYTES_MAX + 8 * PLACEMENT_REMOVED_MAX + EXTENSION_BYTES +
-                       CLUSTER_MEMBERS_MAX *
-                           (MEMBER_HEAD_BYTES + 2 * (3 + ADDRESS_BYTES_MAX) + 1 + ZONE_BYTES_MAX) +
-                       TABLETS_COUNT * (TABLET_HEAD_BYTES + RAFT_MEMBERS_MAX * REPLICA_BYTES) <=
-                   PLACEMENT_BYTES_MAX,
-               "every placement fits");
+static_assert(HEAD_BYTES + 4 + GENESIS_BYTES_MAX + 8 * PLACEMENT_REMOVED_MAX + EXTENSION_BYTES +
+                      CLUSTER_MEMBERS_MAX *
+                          (MEMBER_HEAD_BYTES + 2 * (3 + ADDRESS_BYTES_MAX) + 1 + ZONE_BYTES_MAX) +
+                      TABLETS_COUNT * (TABLET_HEAD_BYTES + RAFT_MEMBERS_MAX * REPLICA_BYTES) <=
+                  PLACEMENT_BYTES_MAX,
+              "every placement fits");
 
 static uint8_t format_of(const struct genesis *genesis)
 {

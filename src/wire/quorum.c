@@ -25,7 +25,7 @@ struct quorum quorum_judge(const struct voters *voters, struct member_set up,
                 TL_MIN(needed, member_set_count(half)) - member_set_count(present);
         }
 
-        uint8_t zone_counts[CLUSTER_MEMBERS_MAX] = {0};
+        uint8_t zone_counts[CLUSTER_MEMBERS_MAX] = {};
         MEMBER_SET_FOR_EACH (member, half) {
             if (zones != NULL && member_set_count(half) - ++zone_counts[zones[member]] < needed)
                 found.depends_on_zone = true;

@@ -9,15 +9,15 @@
 #define FLAG_FORCED 2u
 
 /* The largest entry must fit into a message of its own. */
-_Static_assert(HEAD_BYTES + ENTRY_HEADER_BYTES + ENTRY_PAYLOAD_BYTES_MAX <=
-                   RAFT_MESSAGE_ENCODED_BYTES_MAX,
-               "a message holds any entry");
+static_assert(HEAD_BYTES + ENTRY_HEADER_BYTES + ENTRY_PAYLOAD_BYTES_MAX <=
+                  RAFT_MESSAGE_ENCODED_BYTES_MAX,
+              "a message holds any entry");
 
 void raft_message_clear(struct raft_message *message)
 {
     for (uint32_t i = 0; i < message->entries_count; i++) buf_release(message->entries[i]);
     free(message->entries);
-    *message = (struct raft_message){.entries = NULL};
+    *message = (struct raft_message){};
 }
 
 static size_t entries_bytes(const struct raft_message *message)

@@ -48,7 +48,7 @@ static const char *check_item(struct bytes env_key, struct bytes row, struct loa
 
 const char *load_check_items(struct bytes items, struct load_traits *out_traits)
 {
-    *out_traits = (struct load_traits){.is_timed = false};
+    *out_traits = (struct load_traits){};
     struct reader reader = reader_make(items);
     uint32_t items_count = 0;
     do {

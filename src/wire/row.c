@@ -28,7 +28,7 @@
 #define ROW_AT_VALUE_CHECKSUM 56u
 #define ROW_AT_DEADLINE 64u
 #define ROW_AT_CHECKSUM 88u
-_Static_assert(ROW_AT_CHECKSUM + 8 == ROW_HEADER_BYTES, "the layout fills the header");
+static_assert(ROW_AT_CHECKSUM + 8 == ROW_HEADER_BYTES, "the layout fills the header");
 
 #define RECORD_AT_FORMAT 0u
 #define RECORD_AT_STATUS 1u
@@ -45,12 +45,12 @@ _Static_assert(ROW_AT_CHECKSUM + 8 == ROW_HEADER_BYTES, "the layout fills the he
 #define RECORD_AT_NONCE_HIGH 68u
 #define RECORD_AT_SEQUENCE 80u
 #define RECORD_AT_CHECKSUM 88u
-_Static_assert(RECORD_AT_CHECKSUM + 8 == RECORD_BYTES, "the layout fills the record");
+static_assert(RECORD_AT_CHECKSUM + 8 == RECORD_BYTES, "the layout fills the record");
 
 #define QUEUE_AT_KEY 0u
 #define QUEUE_AT_TIME 16u
 #define QUEUE_AT_CHECKSUM 24u
-_Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the item");
+static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the item");
 
 #define STATE_AT_FORMAT 0u
 #define STATE_AT_ZERO_1 1u
@@ -87,9 +87,9 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_SWEEP_DUE 240u
 #define STATE_AT_ZERO_248 248u
 #define STATE_EXTENSION_BYTES 128u
-_Static_assert(STATE_AT_REST + STATE_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
-                   GROUP_STATE_BYTES_MAX,
-               "state and configuration fit");
+static_assert(STATE_AT_REST + STATE_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
+                  GROUP_STATE_BYTES_MAX,
+              "state and configuration fit");
 
 static bool is_zero(const uint8_t *at, size_t count)
 {

@@ -12,7 +12,7 @@
 #define FORMAT_ARCHIVE 3u
 #define FORMAT_INDEXES 4u
 #define FIXED_BYTES_MAX (39u + 8u * SCHEDULE_INDEXES_MAX)
-_Static_assert(SCHEDULE_HOLDER_BYTES_MAX == TOKEN_NAME_BYTES_MAX, "both have the same check");
+static_assert(SCHEDULE_HOLDER_BYTES_MAX == TOKEN_NAME_BYTES_MAX, "both have the same check");
 
 bool schedule_destination_is_valid(struct bytes text)
 {
@@ -181,7 +181,7 @@ void schedules_load(struct schedules *schedules, uint32_t slot, uint64_t revisio
     /* Two requests can add the same name to different slots if a third frees a slot meanwhile. */
     if (schedule_decode(value, schedule) != TL_OK || is_named(schedule) != (slot != 0) ||
         schedules_find(schedules, &schedule->id) != slot) {
-        *schedule = (struct schedule){.last = {.time_ms = 0}};
+        *schedule = (struct schedule){};
     }
 }
 

@@ -14,9 +14,9 @@
 #define AT_PAYLOAD_BYTES 40u
 #define AT_ZERO_44 44u
 #define AT_CHECKSUM 48u
-_Static_assert(AT_CHECKSUM + HASH_BYTES == SNAPSHOT_CHUNK_HEADER_BYTES,
-               "the layout fills the header");
-_Static_assert(SNAPSHOT_CHUNK_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX, "a frame holds any chunk");
+static_assert(AT_CHECKSUM + HASH_BYTES == SNAPSHOT_CHUNK_HEADER_BYTES,
+              "the layout fills the header");
+static_assert(SNAPSHOT_CHUNK_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX, "a frame holds any chunk");
 
 #define INFO_AT_ITEMS_COUNT 0u
 #define INFO_AT_BYTES 8u

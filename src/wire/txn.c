@@ -312,7 +312,7 @@ static size_t txn_bytes(const struct txn *txn)
 
 size_t txn_largest_part_bytes(const struct txn *txn)
 {
-    size_t sums[1 + TABLETS_COUNT] = {0};
+    size_t sums[1 + TABLETS_COUNT] = {};
     for (uint32_t i = 0; i < txn->conditions_count; i++)
         sums[tablet_of_key(txn->conditions[i].key)] += condition_bytes(&txn->conditions[i]);
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
@@ -543,7 +543,7 @@ static uint32_t add_traits(const struct txn *txn, struct txn_traits *traits)
 
 struct txn_traits txn_traits(const struct txn *txn)
 {
-    struct txn_traits traits = {.is_timed = false};
+    struct txn_traits traits = {};
     traits.steps_max = add_traits(txn, &traits);
     traits.needs_one_group = traits.is_extended || traits.has_ranges || traits.has_leases;
     traits.is_extended |= traits.is_compound;

@@ -11,8 +11,8 @@
 #define RULES_HEAD_BYTES 14u
 #define RULE_HEAD_BYTES 26u
 
-_Static_assert(VERSIONS_HEAD_BYTES + sizeof(uint64_t) + KEY_BYTES_MAX <= ENV_KEY_BYTES_MAX,
-               "every key can have versions");
+static_assert(VERSIONS_HEAD_BYTES + sizeof(uint64_t) + KEY_BYTES_MAX <= ENV_KEY_BYTES_MAX,
+              "every key can have versions");
 
 /* ---- keys ---- */
 

@@ -64,7 +64,7 @@ static void add_access_rows(void)
 
 static void open_server(struct fuzz_cluster *cluster)
 {
-    struct key_files files = {0};
+    struct key_files files = {};
     log_configure(false, LOG_LEVEL_ERROR, NULL);
     if (cluster->secret_file != NULL) {
         key_files_open(&files, cluster->secret_file);

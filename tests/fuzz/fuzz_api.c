@@ -146,7 +146,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct bytes input = bytes_make(data, size);
     struct bytes line = consume_until(&input, '\n');
     struct bytes method = consume_until(&line, ' ');
-    struct http2_head head = {0};
+    struct http2_head head = {};
     http2_head_add(&head, &pool, (struct http_field){bytes_of(":method"), method});
     http2_head_add(&head, &pool, (struct http_field){bytes_of(":path"), line});
     http2_head_add(&head, &pool, (struct http_field){bytes_of(":scheme"), bytes_of("http")});

@@ -73,7 +73,7 @@ static void expect_same_file(const struct backup_head *head, struct bytes file)
 /* Judges the valid journals, each of which also serves as an older copy of the next group. */
 static void judge_journals(const struct backup_summary *summary)
 {
-    struct journal journals[BACKUP_GROUPS_MAX] = {{.last_index = 0}};
+    struct journal journals[BACKUP_GROUPS_MAX] = {};
     struct cut cut = {.checkpoint = journals};
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
         struct journal *journal = &journals[group];
@@ -104,7 +104,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     TL_ASSERT(in != NULL);
     struct backup_reader *reader = backup_reader_create(in);
     const struct backup_summary *summary = backup_reader_summary(reader);
-    struct totals first = {0}, second = {0};
+    struct totals first = {}, second = {};
     if (backup_reader_begin(reader) == TL_OK && read_items(reader, false, &first) == TL_OK) {
         TL_ASSERT(summary->bytes == file->count);
         TL_ASSERT(backup_keys_count(summary) <= first.items_count);

@@ -16,7 +16,7 @@
  * operation has the row's key, value, content type and TTL. */
 static void expect_same_row(const struct import_row *row)
 {
-    struct strbuf body = {0};
+    struct strbuf body = {};
     import_row_make_txn(row, 1, &body);
     TL_ASSERT(body.count <= row->json_bytes);
     json_t *txn = json_loadb((const char *)body.data, body.count, JSON_ALLOW_NUL, NULL);
@@ -65,7 +65,7 @@ static void try_import(struct bytes file)
  * key or value and printed again. */
 static void expect_same_literal(struct bytes literal, bool is_key)
 {
-    struct strbuf stored = {0}, shown = {0}, copy = {0};
+    struct strbuf stored = {}, shown = {}, copy = {};
     if (is_key) {
         literal_to_key(literal, &stored);
         literal_of_key(strbuf_bytes(&stored), &shown);
@@ -86,7 +86,7 @@ static void expect_same_literal(struct bytes literal, bool is_key)
  * value for that shell to print. */
 static void try_literal(struct bytes source)
 {
-    struct strbuf text = {0};
+    struct strbuf text = {};
     struct literal_error error;
     size_t end;
     if (literal_read_argument(source, &text, &end, &error)) {
@@ -112,7 +112,7 @@ static void expect_terminated(const struct trilith_item *item)
  * of an increment, a scan and a transaction. */
 static void try_response(struct bytes source, int http_status)
 {
-    struct trilith_response response = {0};
+    struct trilith_response response = {};
     TL_ASSERT(client_on_header((char *)source.data, 1, source.count, &response) == source.count);
     TL_ASSERT(client_on_body((char *)source.data, 1, source.count, &response) == source.count);
     (void)client_response_end(&response, http_status);
@@ -165,7 +165,7 @@ static void try_watch(struct bytes stream)
     for (size_t i = 0; i < stream.count; i++) split += stream.data[i];
     stream_pieces[0] = bytes_make(stream.data, split % stream.count);
     stream_pieces[1] = bytes_skip(stream, stream_pieces[0].count);
-    struct strbuf lines = {0};
+    struct strbuf lines = {};
     const struct trilith_watch_options options = {.on_line = collect_line, .context = &lines};
     struct trilith_response response;
     enum trilith_status status = trilith_watch(NULL, &options, &response);

@@ -34,8 +34,8 @@ static void try_head(struct bytes whole, struct bytes beginning)
 /* Checks that a chunked body has the same result whether it arrives in one piece or in two. */
 static void try_chunks(struct bytes whole, struct bytes beginning)
 {
-    struct chunks chunks = {0};
-    struct chunks divided = {0};
+    struct chunks chunks = {};
+    struct chunks divided = {};
     chunks_check(&chunks, whole);
     chunks_check(&divided, beginning);
     chunks_check(&divided, bytes_skip(whole, beginning.count));

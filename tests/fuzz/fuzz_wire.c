@@ -221,7 +221,7 @@ static void try_conf(struct bytes source)
  * payload and allocates memory only for bytes that have arrived. */
 static void try_parts(struct bytes source)
 {
-    struct reassembly reassembly = {.bytes = NULL};
+    struct reassembly reassembly = {};
     size_t cut = TL_MIN(source.count, (size_t)FRAME_HEADER_BYTES + 8);
     const struct bytes parts[] = {
         bytes_make(source.data, cut),
@@ -297,7 +297,7 @@ static void try_versions(struct bytes source)
         expect_value(source, version_index_encode(&index, bytes_of("pik"), 0));
     }
 
-    struct version_rules rules, merged = {.count = 0};
+    struct version_rules rules, merged = {};
     if (!version_rules_decode(source, &rules)) return;
     expect_value(source, version_rules_encode(&rules, 0));
     version_rules_merge(&merged, &rules);

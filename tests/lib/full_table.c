@@ -66,7 +66,7 @@ static void put_record(struct memtable *memtable, struct group_state *state)
 
 static void flush(struct table *table, struct memtable *memtable, const struct group_state *state)
 {
-    struct tl_fault fault = {.index = 0};
+    struct tl_fault fault = {};
     memtable_publish(memtable, state->index);
     memtable_freeze(memtable, state, bytes_of(FULL_TABLE_CONF));
     enum tl_err err = table_flush(table, memtable, &fault);

@@ -7,7 +7,6 @@
 #ifndef TL_TESTS_LMDB_FAULT_H
 #define TL_TESTS_LMDB_FAULT_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 enum lmdb_fault_when {

@@ -14,9 +14,9 @@
 #define BLOCK_BYTES sizeof(struct placement)
 
 /* These functions are null in a build without the sanitizer. */
-__attribute__((weak)) void __asan_poison_memory_region(const volatile void *block, size_t bytes);
-__attribute__((weak)) void __asan_unpoison_memory_region(const volatile void *block, size_t bytes);
-__attribute__((weak)) size_t __sanitizer_get_allocated_size(const volatile void *block);
+[[gnu::weak]] void __asan_poison_memory_region(const volatile void *block, size_t bytes);
+[[gnu::weak]] void __asan_unpoison_memory_region(const volatile void *block, size_t bytes);
+[[gnu::weak]] size_t __sanitizer_get_allocated_size(const volatile void *block);
 
 void *__real_malloc(size_t bytes);
 void *__wrap_malloc(size_t bytes);

@@ -12,8 +12,6 @@
 #ifndef TL_TESTS_SECTOR_DISK_H
 #define TL_TESTS_SECTOR_DISK_H
 
-#include <stdbool.h>
-
 #include "trilith/base/prng.h"
 
 #define SECTOR_DISK_BYTES (768u * 1024u)

@@ -8,7 +8,6 @@
 #include <limits.h>
 #include <lmdb.h>
 #include <stdarg.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -57,7 +56,7 @@ static unsigned planted_flags;
 static bool has_failing_writeout;
 
 /* Finds the library function that this file overrides. */
-#define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
+#define REAL(name) ((typeof(&name))dlsym(RTLD_NEXT, #name))
 
 static bool is_lock(const char *path)
 {

@@ -7,7 +7,6 @@
 #ifndef TL_TESTS_SYS_FAULT_H
 #define TL_TESTS_SYS_FAULT_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Starts a new trace, and makes the n-th system call from now (1 is the next) fail with `error` and

@@ -73,19 +73,19 @@ static void map_static_data(void)
 
 /* These options let AddressSanitizer reuse pages, instead of getting new ones from the kernel. A
  * test program may define other options. */
-__attribute__((weak)) const char *unit_asan_options =
+[[gnu::weak]] const char *unit_asan_options =
     "quarantine_size_mb=32:allocator_release_to_os_interval_ms=-1:"
     "clear_shadow_mmap_threshold=4000000";
 
 const char *__asan_default_options(void);
-__attribute__((no_sanitize_address)) const char *__asan_default_options(void)
+[[gnu::no_sanitize_address]] const char *__asan_default_options(void)
 {
     return unit_asan_options;
 }
 
-__attribute__((weak)) void __sanitizer_set_death_callback(void (*callback)(void));
+[[gnu::weak]] void __sanitizer_set_death_callback(void (*callback)(void));
 
-__attribute__((constructor)) static void prepare_sanitizers(void)
+[[gnu::constructor]] static void prepare_sanitizers(void)
 {
     if (__sanitizer_set_death_callback == NULL) return;
     __sanitizer_set_death_callback(raise_trap);

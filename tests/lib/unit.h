@@ -28,7 +28,7 @@
 #endif
 
 /* Returns a formatted text, which the caller owns. */
-__attribute__((format(printf, 1, 2))) char *unit_message(const char *format, ...);
+[[gnu::format(printf, 1, 2)]] char *unit_message(const char *format, ...);
 
 /* Reports a failed assertion to Criterion, and frees the message. Unless value_format is NULL, it
  * is the format of the two operands that follow. */
@@ -60,7 +60,7 @@ void unit_fail(const char *file, unsigned line, const char *expression, char *me
 /* The conditional operator yields the type to which a comparison converts both operands. */
 #define UNIT_COMPARE(then, a, op, b, a_text, b_text, ...)                                      \
     do {                                                                                       \
-        __typeof__(1 ? (a) : (b)) unit_a_ = (a), unit_b_ = (b);                                \
+        typeof(1 ? (a) : (b)) unit_a_ = (a), unit_b_ = (b);                                    \
         if (!(unit_a_ op unit_b_)) {                                                           \
             unit_fail(__FILE__, __LINE__, "(" a_text ") " #op " (" b_text ")",                 \
                       unit_message("\n" __VA_ARGS__), UNIT_FORMAT(unit_a_), unit_a_, unit_b_); \

@@ -74,7 +74,7 @@ void compare_step(struct replica *replica, const struct kv_result *result)
     /* The digest must not depend on when a replica has flushed or restarted. */
     struct hash128 digest = group_state_digest(state),
                    *first = &replica->run->log[state->index - 1].digest;
-    if (hash_equal(*first, (struct hash128){0})) *first = digest;
+    if (hash_equal(*first, (struct hash128){})) *first = digest;
     HOLDS(hash_equal(digest, *first));
 }
 
@@ -247,7 +247,7 @@ static void compare_rows(const struct replica *replica)
 
     for (size_t i = 0; i < model->keys_count; i += any_size(8)) {
         uint8_t space[ENV_KEY_BYTES_MAX];
-        struct bytes key = buf_bytes(model->keys[i].key), row = {0};
+        struct bytes key = buf_bytes(model->keys[i].key), row = {};
         enum tl_err err = view_get(reader, env_key_make(ENV_KEY_ROW, key, space), &row, &fault);
         if (err != TL_ERR_NOT_FOUND) require_ok(err, "view_get()");
         HOLDS(is_version(row, key, model_find(model, key, index)));

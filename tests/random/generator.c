@@ -93,7 +93,7 @@ static struct bytes range_end(struct generator *gen)
 static struct model_version current(const struct generator *gen, struct bytes key)
 {
     const struct model_version *version = model_find(gen->model, key, gen->model->steps_count);
-    return version != NULL && version->exists ? *version : (struct model_version){0};
+    return version != NULL && version->exists ? *version : (struct model_version){};
 }
 
 static uint64_t any_lease(const struct generator *gen)

@@ -11,7 +11,7 @@ static void append_entry(struct run *run, struct buf *entry)
     size_t count = run->model.steps_count;
     struct entry_header header = {
         .group = GROUP, .index = count + 1, .term = 1, .time_us = ++run->time_us};
-    entry_seal(entry, count > 0 ? entry_hash(run->log[count - 1].entry) : (struct hash128){0},
+    entry_seal(entry, count > 0 ? entry_hash(run->log[count - 1].entry) : (struct hash128){},
                &header);
 
     run->log = model_grow(run->log, count, &run->log_capacity, sizeof *run->log);

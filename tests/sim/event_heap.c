@@ -16,7 +16,7 @@ void event_heap_init(struct event_heap *heap)
 void event_heap_deinit(struct event_heap *heap)
 {
     free(heap->events);
-    *heap = (struct event_heap){0};
+    *heap = (struct event_heap){};
 }
 
 static bool is_before(const struct sim_event *a, const struct sim_event *b)

@@ -10,7 +10,6 @@
 #ifndef TL_SIM_EVENT_HEAP_H
 #define TL_SIM_EVENT_HEAP_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -104,7 +104,7 @@ static void power_off(struct sim *sim, struct sim_node *node)
 {
     struct machine *machine = &exchange.machines[node->number];
     if (!machine->is_silent && prng_chance(&exchange.random, 500000)) {
-        struct member_set others = {0};
+        struct member_set others = {};
         for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
             if (i != node->number) member_set_add(&others, i);
         }
@@ -256,7 +256,7 @@ static void check_quorums(struct sim *sim)
 
 static struct shape measure_shape(struct sim *sim)
 {
-    struct shape shape = {0};
+    struct shape shape = {};
     for (raft_group g = 0; g < sim->groups_count; g++) {
         struct tolerance found = tolerance_of_group(sim, g, exchange.running);
         struct tolerance *least = &shape.tolerances[g > 0];

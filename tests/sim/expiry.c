@@ -43,7 +43,7 @@ static void note_proposal(struct sim_expiry *expiry, raft_index index, raft_term
         expiry->proposals = realloc(expiry->proposals, capacity * sizeof *expiry->proposals);
         TL_ASSERT(expiry->proposals != NULL);
         while (expiry->proposals_capacity < capacity) {
-            expiry->proposals[expiry->proposals_capacity++] = (struct proposal){0};
+            expiry->proposals[expiry->proposals_capacity++] = (struct proposal){};
         }
     }
     if (expiry->proposals[index].term > term) return;

@@ -564,7 +564,7 @@ static const struct sim_node *draw_introducer(struct sim *sim, const struct sim_
 
 static void set_member(struct member *member, const struct sim_node *node)
 {
-    *member = (struct member){0};
+    *member = (struct member){};
     (void)snprintf(member->address, sizeof member->address, "%s", node->address);
     (void)snprintf(member->peer_address, sizeof member->peer_address, "%s", node->peer_address);
 }
@@ -658,7 +658,7 @@ void host_start(struct sim *sim, struct sim_node *node)
         node->read_floors[g] = TL_MAX(node->read_floors[g], sim->acked_index[g]);
     sim->result->counters.starts++;
     sim_trace(sim, "n%u starts", node->number);
-    struct tl_fault fault = {0};
+    struct tl_fault fault = {};
     enum tl_err err = node_open(&options, &io, &node->node, &fault);
     bool is_old_copy = rollback_explains(sim, node);
     if (err == TL_ERR_FOREIGN && (is_old_copy || members_has_removed(sim, node->id))) {
@@ -987,7 +987,7 @@ void host_run_flush_now(struct sim *sim, struct sim_node *node, bool also_tell)
 static void on_log_read(struct sim *sim, struct sim_node *node, struct node_log_read *job)
 {
     struct log_reader *reader = NULL;
-    struct tl_fault fault = {0};
+    struct tl_fault fault = {};
     enum tl_err err = log_reader_create(node_log_store(node->node), &reader);
     if (err == TL_OK) {
         err = node_log_read_execute(job, reader, &fault);
@@ -1013,7 +1013,7 @@ static void on_prefetch(struct sim *sim, struct sim_node *node, struct node_pref
 static void on_snapshot(struct sim *sim, struct sim_node *node)
 {
     sim->at_disk = node;
-    node->snapshot_fault = (struct tl_fault){0};
+    node->snapshot_fault = (struct tl_fault){};
     node->snapshot_err = node_snapshot_job_run(node->snapshots[0], &node->snapshot_fault);
     sim->at_disk = NULL;
     sim_trace(sim, "n%u does a snapshot job: %s", node->number, tl_err_name(node->snapshot_err));

@@ -116,8 +116,8 @@ static uint32_t find_dispensable(struct sim *sim)
 
 static uint32_t separate(struct sim *sim, uint32_t number, uint32_t peers)
 {
-    struct member_set one = {0};
-    struct member_set others = {0};
+    struct member_set one = {};
+    struct member_set others = {};
     member_set_add(&one, number);
     for (; peers != 0; peers &= peers - 1) member_set_add(&others, (uint32_t)__builtin_ctz(peers));
     return nemesis_separate(sim, one, others);
@@ -192,7 +192,7 @@ static void repair_machine(struct sim *sim)
     if (machine->fault == LASTING_ISOLATED || machine->fault == LASTING_BROKEN_LINK)
         nemesis_heal(sim, machine->partition);
     if (machine->fault == LASTING_BROKEN_LINK) lasting.far_end = 0;
-    *machine = (struct machine){0};
+    *machine = (struct machine){};
     node->is_off = false;
     node->disk->size_bytes = node->hangs_until_ns = 0;
     lasting.exposed_ns = sim->now_ns + EXPOSURE_NS;

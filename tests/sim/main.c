@@ -149,7 +149,7 @@ int main(int argc, char **argv)
     struct arguments arguments;
     if (!parse(argc, argv, &arguments)) return usage(argc, argv);
     struct sim_options options = arguments.options;
-    struct sim_counters sum = {0};
+    struct sim_counters sum = {};
     for (uint64_t i = 0; i < arguments.seeds_count; i++) {
         options.seed = arguments.options.seed + i;
         bool is_long = has_profile(&options, "zones") || has_profile(&options, "lasting") ||

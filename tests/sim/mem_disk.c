@@ -33,7 +33,7 @@ void mem_disks_reset(uint64_t seed)
         free(disk);
     }
     disks_count = 0;
-    mem_disk_hooks = (struct mem_disk_hooks){0};
+    mem_disk_hooks = (struct mem_disk_hooks){};
     prng_init(&store_ids, seed);
 }
 
@@ -96,7 +96,7 @@ struct mem_disk *mem_disk_copy(const struct mem_disk *disk)
     (void)snprintf(copy->path, sizeof copy->path, "(copy)");
     copy->is_locked = copy->is_cut_off = false;
     for (uint32_t g = 0; g < MEM_DISK_GROUPS_MAX; g++) log_copy(&copy->logs[g], &disk->logs[g]);
-    copy->outbox = (struct outbox){.count = 0};
+    copy->outbox = (struct outbox){};
     mem_outbox_copy(&copy->outbox, &disk->outbox);
     for (uint32_t t = 0; t < disk->tables_count; t++) {
         if (copy->tables[t].current != NULL) copy->tables[t].current->refs_count++;

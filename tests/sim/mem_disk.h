@@ -169,7 +169,7 @@ struct mem_table *mem_disk_find_table(struct mem_disk *disk, const char *path);
 
 /* Returns an error if a simulated crash or failure has disabled writes to the disk, and otherwise
  * TL_OK. Every write calls this first. */
-TL_MUST_CHECK enum tl_err mem_disk_may_write(const struct mem_disk *disk, struct tl_fault *fault);
+enum tl_err mem_disk_may_write(const struct mem_disk *disk, struct tl_fault *fault);
 
 /* Returns whether an item of the table is damaged, or the table is marked as damaged. */
 bool mem_table_has_damage(const struct mem_table *table);

@@ -60,6 +60,6 @@ enum tl_err file_check_rewrite(struct file_check *check, struct file_check_resul
 {
     (void)check;
     (void)out_fault;
-    *out_result = (struct file_check_result){0};
+    *out_result = (struct file_check_result){};
     return TL_OK;
 }

@@ -399,7 +399,7 @@ static enum tl_err check_ends(struct mem_disk *disk, const struct mem_log *log, 
 enum tl_err log_store_recover(struct log_store *store, raft_group group,
                               struct log_group_info *out_info, struct tl_fault *out_fault)
 {
-    *out_info = (struct log_group_info){0};
+    *out_info = (struct log_group_info){};
     if (group >= MEM_DISK_GROUPS_MAX) return TL_OK;
     mirror_log_compare_state(store->mirror, group);
     struct mem_log *log = &store->disk->logs[group];

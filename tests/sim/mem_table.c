@@ -188,7 +188,7 @@ enum tl_err table_delete(const char *dir, struct tl_fault *out_fault)
     mem_table_version_release(TL_TAKE(&durable->current));
     CRASH_POINT("delete-half");
     err = mem_disk_may_write(disk, out_fault);
-    if (err == TL_OK) *durable = (struct mem_table){.current = NULL};
+    if (err == TL_OK) *durable = (struct mem_table){};
     return err;
 }
 
@@ -411,7 +411,7 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
 uint64_t table_reader_revision(const struct table_reader *reader)
 {
     const struct buf *meta = version_find(reader->version, meta_key());
-    struct group_state state = {.revision = 0};
+    struct group_state state = {};
     struct bytes conf;
     if (meta != NULL) TL_ASSERT(group_state_decode(buf_bytes(meta), &state, &conf) == TL_OK);
     return state.revision;
@@ -482,7 +482,7 @@ enum tl_err table_reader_state(struct table_reader *reader, struct group_state *
 {
     const struct buf *meta = version_find(reader->version, meta_key());
     struct bytes conf = bytes_make(NULL, 0);
-    *out_state = (struct group_state){.index = 0};
+    *out_state = (struct group_state){};
     enum tl_err err = meta == NULL ? TL_OK : group_state_decode(buf_bytes(meta), out_state, &conf);
     if (err != TL_OK) return damaged(reader->table, "no state row", out_fault);
     if (conf.count > 0) memcpy(out_conf, conf.data, conf.count);

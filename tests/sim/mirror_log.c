@@ -52,7 +52,7 @@ void mirror_logs_begin(const struct mirror_options *options)
 void mirror_logs_end(void)
 {
     if (run.dir[0] != '\0') tmpdir_destroy(run.dir);
-    run = (struct mirror_run){.is_active = false};
+    run = (struct mirror_run){};
 }
 
 static bool is_in_use(const struct mirror_log *mirror)
@@ -60,8 +60,8 @@ static bool is_in_use(const struct mirror_log *mirror)
     return mirror != NULL && run.is_active;
 }
 
-__attribute__((format(printf, 2, 3))) static void report(const struct mirror_log *mirror,
-                                                         const char *format, ...)
+[[gnu::format(printf, 2, 3)]] static void report(const struct mirror_log *mirror,
+                                                 const char *format, ...)
 {
     if (!run.is_active) return;
     run.is_active = false;
@@ -128,7 +128,7 @@ void mirror_log_compare_state(struct mirror_log *mirror, raft_group group)
 {
     if (!is_in_use(mirror)) return;
     struct log_group_info info;
-    struct tl_fault fault = {0};
+    struct tl_fault fault = {};
     enum tl_err err = log_store_recover(mirror->store, group, &info, &fault);
     if (err != TL_OK) {
         report_error(mirror, "log_store_recover", err, &fault);
@@ -153,7 +153,7 @@ static void compare_read(struct mirror_log *mirror, const struct mirror_read *re
     struct buf **entries = calloc(read->entries_max, sizeof(struct buf *));
     TL_ASSERT(entries != NULL);
     uint32_t count = 0;
-    struct tl_fault fault = {0};
+    struct tl_fault fault = {};
     enum tl_err err = log_reader_read(mirror->reader, read->group, read->first, read->last,
                                       read->entries_max, read->bytes_max, entries, &count, &fault);
     if (err != TL_OK) {
@@ -200,7 +200,7 @@ void mirror_log_compare_entries(struct mirror_log *mirror, raft_group group)
                                      .entries_max = count + 1,
                                      .bytes_max = SIZE_MAX};
     compare_read(mirror, &read, count);
-    struct tl_fault fault = {0};
+    struct tl_fault fault = {};
     enum tl_err err = log_reader_verify(mirror->reader, group, NULL, NULL, &fault);
     if (err != TL_OK) report_error(mirror, "log_reader_verify", err, &fault);
 }
@@ -234,7 +234,7 @@ struct mirror_log *mirror_log_open(const struct mem_disk *disk)
                                               .map_bytes = MAP_BYTES,
                                               .tail_bytes = run.options.tail_bytes,
                                               .seed = prng_next(&run.prng)};
-    struct tl_fault fault = {0};
+    struct tl_fault fault = {};
     enum tl_err err = log_store_open(&options, &mirror->store, &fault);
     if (err == TL_OK) err = log_reader_create(mirror->store, &mirror->reader);
     if (err != TL_OK) {
@@ -304,7 +304,7 @@ bool mirror_log_commit(struct mirror_log *mirror, const struct log_op *ops, uint
         copies[i].deletable = TL_MIN(ops[i].deletable, mirror->disk->logs[ops[i].group].base.index);
     }
     uint64_t drains_count = mirror->store->tail.drains_count;
-    struct tl_fault fault = {0};
+    struct tl_fault fault = {};
     run.committing = mirror->disk;
     enum tl_err err = log_store_commit(mirror->store, copies, ops_count, &fault);
     run.committing = NULL;

@@ -45,7 +45,7 @@ void mirror_log_close(struct mirror_log *mirror);
 
 /* Commits operations to the LMDB log before the simulated log gets them. Returns false if the node
  * has crashed before the commit; the caller must then discard the operations. */
-TL_MUST_CHECK bool mirror_log_commit(struct mirror_log *mirror, const struct log_op *ops,
+[[nodiscard]] bool mirror_log_commit(struct mirror_log *mirror, const struct log_op *ops,
                                      uint32_t ops_count);
 
 /* Checks that log_store_recover() gives the same state for the simulated log and the LMDB log. */

@@ -9,7 +9,7 @@
 
 void model_init(struct model *model)
 {
-    *model = (struct model){0};
+    *model = (struct model){};
 }
 
 void model_deinit(struct model *model)
@@ -33,7 +33,7 @@ void model_deinit(struct model *model)
     free(model->leases);
     free(model->events);
     free(model->expiries);
-    *model = (struct model){0};
+    *model = (struct model){};
 }
 
 void *model_grow(void *array, size_t count, size_t *capacity, size_t item_bytes)
@@ -690,7 +690,7 @@ struct compared {
 static bool version_satisfies(const struct model_version *version,
                               const struct txn_condition *condition, struct compared *compared)
 {
-    const struct row_header header = version != NULL ? version->header : (struct row_header){0};
+    const struct row_header header = version != NULL ? version->header : (struct row_header){};
     const uint64_t numbers[] = {[TXN_IF_REVISION] = header.revision,
                                 [TXN_IF_VERSION] = header.version,
                                 [TXN_IF_EXISTS] = version != NULL,
@@ -870,7 +870,7 @@ static struct kv_result run_txn(struct model *model, const struct command *comma
     static struct path path;
     struct txn *txn = txn_of_command(command);
     path.count = 0;
-    path.compared = (struct compared){0};
+    path.compared = (struct compared){};
     enum txn_branch branch = find_path(model, txn, index, &path);
     struct kv_result result = try_path(model, *command, &path, index, 0);
     if (command->is_compound && (path.compared.ranges_count > TXN_COMPARED_RANGES_MAX ||
@@ -978,7 +978,7 @@ static struct kv_result run_decide(struct model *model, const struct command *co
     struct txn *part = txn_of_command(command);
     enum txn_branch branch = decide.conditions_hold ? TXN_THEN : TXN_ELSE;
     for (uint32_t i = 0; i < part->conditions_count; i++) {
-        if (!model_satisfies(model, &part->conditions[i], index, &(struct compared){0}))
+        if (!model_satisfies(model, &part->conditions[i], index, &(struct compared){}))
             branch = TXN_ELSE;
     }
     const struct verdict *verdict = &decide.verdicts[branch];
@@ -1049,7 +1049,7 @@ void model_predict(const struct model *models, raft_group home, const struct com
     for (uint32_t i = 0; i < txn->conditions_count; i++) {
         struct bytes key = txn->conditions[i].key;
         if (!model_satisfies(&models[tablet_of_key(key)], &txn->conditions[i],
-                             predicted_index(models, home, key), &(struct compared){0})) {
+                             predicted_index(models, home, key), &(struct compared){})) {
             branch = TXN_ELSE;
         }
     }

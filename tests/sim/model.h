@@ -214,7 +214,7 @@ void model_init(struct model *model);
 void model_deinit(struct model *model);
 
 /* Applies the next entry. Returns TL_ERR_CORRUPT if its payload cannot be decoded. */
-TL_MUST_CHECK enum tl_err model_apply(struct model *model, const struct buf *entry);
+enum tl_err model_apply(struct model *model, const struct buf *entry);
 
 /* Returns the model's record of a key, or NULL. */
 struct model_key *model_key_of(const struct model *model, struct bytes key);

@@ -27,7 +27,7 @@ struct buf *model_encode_item(struct bytes env_key, const struct model_version *
 
 struct hash128 model_rows_digest(const struct model *model)
 {
-    struct hash128 digest = {0};
+    struct hash128 digest = {};
     for (size_t i = 0; i < model->keys_count; i++) {
         struct bytes key = buf_bytes(model->keys[i].key);
         const struct model_version *version = model_find(model, key, model->steps_count);

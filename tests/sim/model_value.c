@@ -8,6 +8,7 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <stdckdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -33,7 +34,7 @@ void model_increment(struct change *change)
         change->result.status = KV_NOT_INTEGER;
         return;
     }
-    if (__builtin_add_overflow(number, change->command->increment, &number)) {
+    if (ckd_add(&number, number, change->command->increment)) {
         change->result.status = KV_OVERFLOW;
         return;
     }

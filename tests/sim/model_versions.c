@@ -56,7 +56,7 @@ static void store_rules(struct model *model)
 {
     static const uint8_t env_key[] = {ENV_KEY_VERSIONS, VERSIONS_RULES};
     struct model_lasting *lasting = &model->lasting;
-    struct hash128 digest = {0};
+    struct hash128 digest = {};
     if (lasting->rules.count > 0) {
         digest = write_item(model, bytes_make(env_key, sizeof env_key),
                             version_rules_encode(&lasting->rules, lasting->log_time_us));
@@ -160,7 +160,7 @@ static void store_key(struct model *model, struct model_key *key)
 {
     static struct version_index index;
     struct model_kept *kept = &key->kept;
-    struct hash128 digest = {0};
+    struct hash128 digest = {};
     index.first_us = kept->first_us;
     index.first_revision = kept->first_revision;
     index.purged_us = kept->purged_us;
@@ -233,7 +233,7 @@ static void add_version(struct model *model, struct model_key *key, struct versi
     if (rule == NULL) return;
 
     const struct model_version *row = &key->versions[key->versions_count - 1];
-    struct hash128 value_digest = {0};
+    struct hash128 value_digest = {};
     version.revision = row->header.revision;
     version.time_us = model->lasting.clock_us;
     if (row->exists) {
@@ -337,7 +337,7 @@ static int compare_items(const void *left, const void *right)
 static struct items list_items(const struct model *model, struct versions_key first,
                                struct bytes prefix)
 {
-    struct items items = {.count = 0};
+    struct items items = {};
     for (size_t i = 0; i < model->keys_count; i++) {
         const struct model_key *key = &model->keys[i];
         bool is_reached = bytes_compare(buf_bytes(key->key), first.key) >= 0;

@@ -732,7 +732,7 @@ void oracle_observe(struct sim *sim, struct sim_node *node)
         struct sim_node_group *seen = &node->groups[g];
         raft_id replica = tablets_replica_on(&sim->stores[node->store], g);
         bool is_here = host_has(node, g);
-        if (!is_here || seen->replica != replica) *seen = (struct sim_node_group){0};
+        if (!is_here || seen->replica != replica) *seen = (struct sim_node_group){};
         if (!is_here) continue;
         seen->replica = replica;
         if (!host_needs_check(node, g, &seen->look)) continue;
@@ -932,7 +932,7 @@ static bool is_expected(const struct sim *sim, const struct judgement *judgement
  * Key names have one digit, so they sort like their numbers. */
 static void judge_scan(struct sim *sim, const struct judgement *judgement)
 {
-    _Static_assert(SIM_KEYS_MAX <= 10, "keys have one digit");
+    static_assert(SIM_KEYS_MAX <= 10, "keys have one digit");
     const struct sim_scan *scan = &judgement->scan;
     uint32_t seen = 0;
     bool is_valid = true;

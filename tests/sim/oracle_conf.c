@@ -65,7 +65,7 @@ static bool is_in_subset(void *context, raft_id id)
 /* Returns whether every quorum of `a` intersects every quorum of `b`, by trying all subsets. */
 static bool quorums_meet(const struct raft_conf *a, const struct raft_conf *b)
 {
-    struct subset subset = {.count = 0};
+    struct subset subset = {};
     subset_add(&subset, a->voters, a->voters_count);
     subset_add(&subset, a->outgoing, a->outgoing_count);
     subset_add(&subset, b->voters, b->voters_count);

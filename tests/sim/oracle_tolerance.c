@@ -54,7 +54,7 @@ struct tolerance tolerance_of_group(struct sim *sim, raft_group group, uint32_t 
 struct tolerance tolerance_find_best(const struct sim *sim, uint32_t healthy, uint32_t idle,
                                      uint32_t size_max)
 {
-    struct tolerance best = {0};
+    struct tolerance best = {};
     for (uint32_t voters = healthy; voters != 0; voters = (voters - 1) & healthy) {
         uint32_t count = (uint32_t)__builtin_popcount(voters);
         if (count > size_max) continue;

@@ -136,7 +136,7 @@ static void separate_victims(struct sim *sim, struct member_set others)
 
 static void cut_off_victims(struct sim *sim)
 {
-    struct member_set others = {0};
+    struct member_set others = {};
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         if (!is_victim(sim, &sim->nodes[i])) member_set_add(&others, i);
     }
@@ -241,7 +241,7 @@ static void return_all_but_last(struct sim *sim)
     bool is_cut = outages->is_cut;
     member_set_remove(&outages->victims, outages->victim);
     return_victims(sim);
-    outages->victims = (struct member_set){0};
+    outages->victims = (struct member_set){};
     member_set_add(&outages->victims, outages->victim);
     if (is_cut) cut_off_victims(sim);
 }
@@ -370,7 +370,7 @@ static bool hide_from_leader(struct sim *sim)
 {
     if (sim->outages.step > 1) return has_waited(sim);
     const struct sim_node *leader = find_leader(sim);
-    struct member_set others = {0};
+    struct member_set others = {};
     if (leader != NULL) member_set_add(&others, leader->number);
     add_holder(sim);
     separate_victims(sim, others);
@@ -566,7 +566,7 @@ static void end_outage(struct sim *sim)
 {
     struct sim_outages *outages = &sim->outages;
     return_victims(sim);
-    outages->victims = (struct member_set){0};
+    outages->victims = (struct member_set){};
     outages->done_count++;
     advance(sim, SIM_S / 2, SIM_S);
     outages->step = 0;

@@ -39,7 +39,7 @@ void past_check_deinit(struct past_check *check)
     for (size_t i = 0; i < check->keys_count; i++) buf_release(check->keys[i].key);
     free(check->keys);
     past_select_clear(&check->select);
-    *check = (struct past_check){.keys_count = 0};
+    *check = (struct past_check){};
 }
 
 /* Returns the entry after which the group was in the state of the point. */
@@ -209,7 +209,7 @@ const char *past_check_finish(struct past_check *check, uint64_t horizon_us)
         qsort(check->keys, check->keys_count, sizeof *check->keys, compare_choices);
 
     const char *problem = NULL;
-    struct parts parts = {.count = 0};
+    struct parts parts = {};
     bool is_complete = true;
     for (uint32_t m = 0; m < check->models_count; m++) {
         const struct model *model = &check->models[m];

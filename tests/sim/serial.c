@@ -437,7 +437,7 @@ void serial_judge_checkpoint(struct sim *sim, const struct judgement *judgement)
 {
     const struct sim_serial *serial = &sim->serial;
     size_t changes_before = judgement->changes_before;
-    struct checkpoint checkpoint = {.indexes = {0}};
+    struct checkpoint checkpoint = {};
     if (!checkpoint_decode(buf_bytes(judgement->results), &checkpoint))
         sim_fail(sim, "[108] a checkpoint does not decode");
     sim->result->counters.checkpoints++;

@@ -233,7 +233,7 @@ static void on_abort(int signal_number)
 
 void sim_run(const struct sim_options *options, struct sim_result *out_result)
 {
-    *out_result = (struct sim_result){0};
+    *out_result = (struct sim_result){};
     struct sim *sim = calloc(1, sizeof *sim);
     TL_ASSERT(sim != NULL);
     sim->options = *options;

@@ -10,7 +10,6 @@
 #ifndef TL_SIM_H
 #define TL_SIM_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "version_counters.h"

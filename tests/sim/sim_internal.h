@@ -785,8 +785,8 @@ struct sim {
 
 /* ---- the simulator's main loop (sim.c) ---- */
 void sim_push(struct sim *sim, uint64_t time_ns, const struct sim_event *event);
-__attribute__((format(printf, 2, 3))) void sim_fail(struct sim *sim, const char *format, ...);
-__attribute__((format(printf, 2, 3))) void sim_trace(struct sim *sim, const char *format, ...);
+[[gnu::format(printf, 2, 3)]] void sim_fail(struct sim *sim, const char *format, ...);
+[[gnu::format(printf, 2, 3)]] void sim_trace(struct sim *sim, const char *format, ...);
 /* Returns an exponentially distributed time with this mean, capped at ten times the mean. */
 uint64_t sim_exponential(struct prng *prng, uint64_t mean_ns);
 

@@ -1044,7 +1044,7 @@ void swarm_draw(struct swarm *swarm, const struct sim_options *options)
     const char *profile = options->profile;
     struct draw draw;
     prng_init(&draw.prng, seed ^ 0x737761726d);
-    *swarm = (struct swarm){0};
+    *swarm = (struct swarm){};
     draw_size(&draw, swarm);
     draw_network(&draw, swarm);
     draw_disk(&draw, swarm);

@@ -141,7 +141,7 @@ void tablets_on_log_op(struct sim *sim, uint32_t node, const struct log_op *op)
     bool is_created = op->replica == LOG_REPLICA_CREATED;
     sim_trace(sim, "n%u %s its replica of g%" PRIu32 " that joined in %" PRIu64, node,
               is_created ? "creates" : "destroys", op->group, op->joined);
-    store->acks[op->group] = (struct sim_ack){0};
+    store->acks[op->group] = (struct sim_ack){};
     if (is_created) {
         counters->replicas_created++;
         counters->replicas_returned += past->has_destroyed;

@@ -199,14 +199,14 @@ static void keep_outcome(struct actor *actor, enum tl_err err, struct bytes byte
 static void on_written(struct node_write *write, enum tl_err err, const struct kv_result *result)
 {
     struct actor *actor = write->context;
-    actor->written = err == TL_OK ? *result : (struct kv_result){.index = 0};
+    actor->written = err == TL_OK ? *result : (struct kv_result){};
     keep_outcome(actor, err, actor->written.results);
 }
 
 static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result)
 {
     struct actor *actor = fetch->context;
-    actor->fetched = fetch_has_result(err) ? *result : (struct fetch_result){.applied = 0};
+    actor->fetched = fetch_has_result(err) ? *result : (struct fetch_result){};
     keep_outcome(actor, err, actor->fetched.rows);
 }
 
@@ -342,7 +342,7 @@ static bool judge_rules(struct sim *sim, struct actor *actor, struct bytes value
     if (result->time_us != model_step(model, result->applied)->clock_us)
         sim_fail(sim, "the clock at entry %" PRIu64 " is not the model's", result->applied);
 
-    struct version_rules rules = {.count = 0};
+    struct version_rules rules = {};
     TL_ASSERT(value.count == 0 || version_rules_decode(value, &rules));
     uint32_t at = version_rules_find(&rules, versions->check.prefix);
     if (at == rules.count || !rules.all[at].is_ready) return false;
@@ -363,7 +363,7 @@ static bool judge_fetch(struct sim *sim, struct actor *actor)
     struct sim_versions *versions = sim->versions;
     struct reader rows = reader_make(buf_bytes(actor->bytes));
     struct row_header header;
-    struct bytes key, content_type, value = {0};
+    struct bytes key, content_type, value = {};
     while (fetch_row_next(&rows, &key, &header, &content_type, &value) &&
            actor->stage == STAGE_INDEXES) {
         past_check_add(&versions->check, key, value);

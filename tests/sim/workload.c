@@ -567,7 +567,7 @@ static struct sim_scan draw_scan(struct sim *sim)
 
 static void draw_read(struct sim *sim, struct client *client)
 {
-    client->scan = (struct sim_scan){.is_scan = false};
+    client->scan = (struct sim_scan){};
     if (prng_chance(&sim->work_random, 200000)) client->scan = draw_scan(sim);
     uint64_t dice = prng_below(&sim->work_random, 100);
     client->consistency = dice < 70 ? NODE_LINEARIZABLE : dice < 85 ? NODE_CAUSAL : NODE_LOCAL;

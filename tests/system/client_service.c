@@ -21,7 +21,7 @@ static const char *const accounts[ACCOUNTS_COUNT] = {"bank/0", "bank/1", "bank/2
 static atomic_llong balances[ACCOUNTS_COUNT]; /* the mirror */
 static atomic_bool is_stopping;
 
-static _Noreturn void fail(const char *message)
+[[noreturn]] static void fail(const char *message)
 {
     (void)fprintf(stderr, "client_service: %s\n", message);
     _exit(1);
@@ -30,7 +30,7 @@ static _Noreturn void fail(const char *message)
 static struct trilith_client *create_client(void)
 {
     char message[TRILITH_MESSAGE_BYTES];
-    struct trilith_credentials_options options = {0};
+    struct trilith_credentials_options options = {};
     (void)trilith_credentials_complete(&options);
     struct trilith_credentials *credentials = trilith_credentials_create(&options, message);
     if (credentials == NULL) fail(message);
@@ -149,7 +149,7 @@ static bool load(struct trilith_client *client, char out_position[TRILITH_POSITI
     return status == TRILITH_OK;
 }
 
-static _Noreturn void *follow(void *context)
+[[noreturn]] static void *follow(void *context)
 {
     (void)context;
     struct trilith_client *client = create_client();

@@ -21,7 +21,6 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -36,7 +35,7 @@
 #define CALL(fails, name, ...)                                                                 \
     ((fails) ? (getenv("TL_FAIL_LATE") != NULL ? REAL(name)(__VA_ARGS__) : 0, errno = EIO, -1) \
              : REAL(name)(__VA_ARGS__))
-#define REAL(name) ((__typeof__(name) *)dlsym(RTLD_NEXT, #name))
+#define REAL(name) ((typeof(name) *)dlsym(RTLD_NEXT, #name))
 
 /* Returns a hash of the callers that is the same in each process. */
 static uint32_t hash_callers(void)

@@ -13,12 +13,12 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#define STEP(name) (step(#name), (__typeof__(name) *)dlsym(RTLD_NEXT, #name))
+#define STEP(name) (step(#name), (typeof(name) *)dlsym(RTLD_NEXT, #name))
 
 static atomic_long *steps_left; /* shared with the copies; NULL in programs that they execute */
 static pid_t command;
 
-__attribute__((constructor)) static void begin(void)
+[[gnu::constructor]] static void begin(void)
 {
     const char *text = getenv("TL_KILL_AT");
     if (text == NULL) return;

@@ -37,7 +37,7 @@ static void on_crash_point(const char *name)
         memset((void *)(uintptr_t)payload.data, 0xff, payload.count);
 }
 
-__attribute__((constructor)) static void install_hook(void)
+[[gnu::constructor]] static void install_hook(void)
 {
     (void)setrlimit(RLIMIT_CORE, &(struct rlimit){0, 0});
     crash_point_hook = on_crash_point;

@@ -42,7 +42,6 @@
 #include <signal.h>
 #include <stdarg.h>
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
@@ -83,8 +82,8 @@ static _Atomic char is_log[FDS_MAX];   /* whether each descriptor is the log's d
 static _Atomic char is_table[FDS_MAX]; /* whether each descriptor is a table's data file */
 static _Atomic char is_stage[FDS_MAX]; /* whether that table is still being built */
 static _Atomic char is_meta[FDS_MAX];  /* whether a log descriptor was opened with O_DSYNC */
-static _Thread_local bool is_committing;
-static _Thread_local bool has_record; /* whether a redo record awaits its flush */
+static thread_local bool is_committing;
+static thread_local bool has_record; /* whether a redo record awaits its flush */
 
 static bool is_planted(const char *number)
 {
@@ -167,7 +166,7 @@ static void wait_while_disk_hangs(void)
     }
 }
 
-static _Thread_local uint64_t portion_writes, portion_bytes;
+static thread_local uint64_t portion_writes, portion_bytes;
 
 /* Counts and delays a write of pages to a table. The write of a meta page is shorter, and syncs
  * itself. */
@@ -188,7 +187,7 @@ static void count_write(int fd, ssize_t bytes)
 
 ssize_t writev(int fd, const struct iovec *parts, int parts_count)
 {
-    static _Thread_local __typeof__(writev) *real_writev;
+    static thread_local typeof(writev) *real_writev;
     if (real_writev == NULL) real_writev = dlsym(RTLD_NEXT, "writev");
     ssize_t rc = real_writev(fd, parts, parts_count);
     count_write(fd, rc);
@@ -197,7 +196,7 @@ ssize_t writev(int fd, const struct iovec *parts, int parts_count)
 
 int sync_file_range(int fd, off64_t offset, off64_t bytes, unsigned flags)
 {
-    __typeof__(sync_file_range) *real_sync = dlsym(RTLD_NEXT, "sync_file_range");
+    typeof(sync_file_range) *real_sync = dlsym(RTLD_NEXT, "sync_file_range");
     portion_writes = portion_bytes = 0;
     if (shared_get() == NULL || atomic_exchange(&shared->fail_writeout, 0) == 0)
         return real_sync(fd, offset, bytes, flags);
@@ -275,11 +274,11 @@ int fdatasync(int fd)
     return rc;
 }
 
-static _Thread_local const void *gap_buffer; /* the bytes of the gap that was just read */
+static thread_local const void *gap_buffer; /* the bytes of the gap that was just read */
 
 ssize_t preadv2(int fd, const struct iovec *parts, int parts_count, off_t offset, int flags)
 {
-    static _Thread_local __typeof__(preadv2) *real_preadv2;
+    static thread_local typeof(preadv2) *real_preadv2;
     if (real_preadv2 == NULL) real_preadv2 = dlsym(RTLD_NEXT, "preadv2");
     gap_buffer = parts[0].iov_base;
     return real_preadv2(fd, parts, parts_count, offset, flags);
@@ -299,7 +298,7 @@ static ssize_t maybe_fail_gap(const void *data, off_t offset, ssize_t rc)
 
 ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
 {
-    __typeof__(pwrite) *real_pwrite = dlsym(RTLD_NEXT, "pwrite");
+    typeof(pwrite) *real_pwrite = dlsym(RTLD_NEXT, "pwrite");
     if (fd >= 0 && fd < FDS_MAX && is_log[fd] && offset % 4096 == 512) {
         if (is_planted("41")) return (ssize_t)bytes;
         has_record = true;
@@ -361,8 +360,8 @@ int mdb_txn_commit(MDB_txn *txn)
 /* Returns the set that has the group of the transaction's table. The set is empty for the log. */
 static uint64_t groups_of(MDB_txn *txn)
 {
-    __typeof__(mdb_txn_env) *env_of = dlsym(RTLD_NEXT, "mdb_txn_env");
-    __typeof__(mdb_env_get_path) *get_path = dlsym(RTLD_NEXT, "mdb_env_get_path");
+    typeof(mdb_txn_env) *env_of = dlsym(RTLD_NEXT, "mdb_txn_env");
+    typeof(mdb_env_get_path) *get_path = dlsym(RTLD_NEXT, "mdb_env_get_path");
     const char *path = "";
     (void)get_path(env_of(txn), &path);
     const char *name = strstr(path, "/kv.");
@@ -371,7 +370,7 @@ static uint64_t groups_of(MDB_txn *txn)
 
 int mdb_put(MDB_txn *txn, MDB_dbi dbi, MDB_val *key, MDB_val *value, unsigned flags)
 {
-    static _Thread_local __typeof__(mdb_put) *real_put;
+    static thread_local typeof(mdb_put) *real_put;
     if (real_put == NULL) real_put = dlsym(RTLD_NEXT, "mdb_put");
 
     const struct shared *s = shared_get();

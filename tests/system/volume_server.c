@@ -19,7 +19,6 @@
 #include <linux/fuse.h>
 #include <poll.h>
 #include <sched.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mount.h>
@@ -176,7 +175,7 @@ static void volume_execute(struct volume *volume, const struct request *request)
         break;
     }
     case FUSE_OPEN: {
-        struct fuse_open_out body = {0};
+        struct fuse_open_out body = {};
         volume_reply(volume, id, 0, &body, sizeof body);
         break;
     }

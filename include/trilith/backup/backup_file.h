@@ -95,14 +95,14 @@ void backup_writer_require_index(struct backup_writer *writer, raft_group group,
  *
  * TL_ERR_INVALID, TL_ERR_NEWER_FORMAT  The chunk is refused, and the writer can continue.
  * TL_ERR_IO                            A write has failed, and errno has the reason. */
-TL_MUST_CHECK enum tl_err backup_writer_add(struct backup_writer *writer, struct bytes chunk);
+enum tl_err backup_writer_add(struct backup_writer *writer, struct bytes chunk);
 
 /* Removes the chunks of a group that has begun, and of all later groups, so that other snapshots
  * can replace them. The output must be a regular file. After TL_ERR_IO, errno has the reason. */
-TL_MUST_CHECK enum tl_err backup_writer_rewind(struct backup_writer *writer, raft_group group);
+enum tl_err backup_writer_rewind(struct backup_writer *writer, raft_group group);
 
 /* Writes the hash after the last group. After TL_ERR_IO, errno has the reason. */
-TL_MUST_CHECK enum tl_err backup_writer_finish(struct backup_writer *writer);
+enum tl_err backup_writer_finish(struct backup_writer *writer);
 
 /* ---- reading ---- */
 
@@ -119,7 +119,7 @@ const struct backup_summary *backup_reader_summary(const struct backup_reader *r
  * TL_ERR_FOREIGN       The input is not a backup.
  * TL_ERR_INVALID       The backup is damaged, truncated or extended.
  * TL_ERR_NEWER_FORMAT, TL_ERR_OLDER_FORMAT, TL_ERR_IO */
-TL_MUST_CHECK enum tl_err backup_reader_begin(struct backup_reader *reader);
+enum tl_err backup_reader_begin(struct backup_reader *reader);
 
 /* An item of a group's table. Its bytes are borrowed until the next call to the reader. */
 struct backup_item {
@@ -130,13 +130,12 @@ struct backup_item {
 
 /* Returns the next item, whose chunk has been checked. At the end it sets *out_is_end instead; only
  * then is the whole file known to be intact. */
-TL_MUST_CHECK enum tl_err backup_reader_next(struct backup_reader *reader,
-                                             struct backup_item *out_item, bool *out_is_end);
+enum tl_err backup_reader_next(struct backup_reader *reader, struct backup_item *out_item,
+                               bool *out_is_end);
 
 /* Returns the next checked chunk instead of its items, borrowed until the next call. The chunk is
  * empty at the end; only then is the whole file known to be intact. */
-TL_MUST_CHECK enum tl_err backup_reader_next_chunk(struct backup_reader *reader,
-                                                   struct bytes *out_chunk);
+enum tl_err backup_reader_next_chunk(struct backup_reader *reader, struct bytes *out_chunk);
 
 /* Starts a second pass over the set `groups`, after the first pass has reached the end without an
  * error. The input is a regular file, in which the backup begins at the offset `start`.

@@ -43,9 +43,8 @@ struct replay_result {
 /* Builds the table in `copy_dir`, which exists and is empty. The data directory is locked. It
  * returns TL_OK also if there is no replica. After an error, the result has the fault. Unless
  * stop_index is 0, that entry and the later ones are not applied. */
-TL_MUST_CHECK enum tl_err replay_group(const struct data_dir *dir, raft_group group,
-                                       raft_index stop_index, const char *copy_dir,
-                                       struct replay_result *result);
+enum tl_err replay_group(const struct data_dir *dir, raft_group group, raft_index stop_index,
+                         const char *copy_dir, struct replay_result *result);
 
 /* Fills an empty journal from the log, after replay_group() has succeeded with this result. It also
  * reads entries that the table already has, so it needs a child process of its own. Returns false
@@ -55,23 +54,23 @@ bool replay_read_journal(const struct data_dir *dir, raft_group group,
 
 /* Builds the table like replay_group(), but from the intact parts of the table and the log, and
  * adds the unknown items to *out_lost. LMDB reads only the copy. */
-TL_MUST_CHECK enum tl_err replay_salvage(const struct data_dir *dir, raft_group group,
-                                         raft_index stop_index, const char *copy_dir,
-                                         struct replay_result *result, struct key_ranges *out_lost);
+enum tl_err replay_salvage(const struct data_dir *dir, raft_group group, raft_index stop_index,
+                           const char *copy_dir, struct replay_result *result,
+                           struct key_ranges *out_lost);
 
 /* Opens a table with the limits that this module uses. */
-TL_MUST_CHECK enum tl_err replay_open_table(const char *path, raft_group group, bool is_read_only,
-                                            struct table **out_table, struct tl_fault *out_fault);
+enum tl_err replay_open_table(const char *path, raft_group group, bool is_read_only,
+                              struct table **out_table, struct tl_fault *out_fault);
 
 /* Finds the group's complete table with the highest number, without the log. Returns
  * TL_ERR_NOT_FOUND if there is none. Such a table always has a committed state of the group. */
-TL_MUST_CHECK enum tl_err replay_find_table(const struct data_dir *dir, raft_group group,
-                                            char out_path[PATH_MAX], struct tl_fault *out_fault);
+enum tl_err replay_find_table(const struct data_dir *dir, raft_group group, char out_path[PATH_MAX],
+                              struct tl_fault *out_fault);
 
 /* Checks a non-empty table and creates a snapshot of it. The snapshot keeps reading from the
  * table. */
-TL_MUST_CHECK enum tl_err replay_cut(struct table *table, raft_group group,
-                                     struct snapshot **out_snapshot, struct tl_fault *out_fault);
+enum tl_err replay_cut(struct table *table, raft_group group, struct snapshot **out_snapshot,
+                       struct tl_fault *out_fault);
 
 /* Returns the options for building a table from this snapshot in `dir`, which is borrowed. */
 struct snapshot_stage_options replay_stage_options(const char *dir,
@@ -83,20 +82,19 @@ struct replay;
 
 /* Opens the table that was built from this snapshot. The caller closes *out_replay in any case.
  * `fault` is borrowed until then, and describes the errors of all functions below. */
-TL_MUST_CHECK enum tl_err replay_open(const char *dir, const struct snapshot_info *info,
-                                      size_t memtable_bytes_max, struct tl_fault *fault,
-                                      struct replay **out_replay);
+enum tl_err replay_open(const char *dir, const struct snapshot_info *info,
+                        size_t memtable_bytes_max, struct tl_fault *fault,
+                        struct replay **out_replay);
 void replay_close(struct replay *replay); /* accepts NULL */
 /* Returns the state after the last applied entry. The pointer is valid until replay_close(). */
 const struct group_state *replay_state(const struct replay *replay);
 /* Applies the entry that directly follows replay_state(). */
-TL_MUST_CHECK enum tl_err replay_apply(struct replay *replay, const struct buf *entry);
+enum tl_err replay_apply(struct replay *replay, const struct buf *entry);
 /* Applies an entry like replay_apply(), and passes the event of each changed key to on_event. */
-TL_MUST_CHECK enum tl_err replay_apply_watched(struct replay *replay, const struct buf *entry,
-                                               void (*on_event)(void *context,
-                                                                const struct event *event),
-                                               void *context);
+enum tl_err replay_apply_watched(struct replay *replay, const struct buf *entry,
+                                 void (*on_event)(void *context, const struct event *event),
+                                 void *context);
 /* Flushes the applied entries, and creates a snapshot like replay_cut(). */
-TL_MUST_CHECK enum tl_err replay_finish(struct replay *replay, struct snapshot **out_snapshot);
+enum tl_err replay_finish(struct replay *replay, struct snapshot **out_snapshot);
 
 #endif

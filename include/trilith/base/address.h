@@ -22,7 +22,7 @@ struct address {
 /* Parses HOST:PORT or [IPV6]:PORT. Returns TL_ERR_INVALID for no port, port 0 or above 65535, an
  * empty or too long host, a colon in a host without brackets, or characters that neither a name nor
  * a literal can contain. */
-TL_MUST_CHECK enum tl_err address_parse(struct bytes text, struct address *out_address);
+enum tl_err address_parse(struct bytes text, struct address *out_address);
 
 /* Returns whether the host is 0.0.0.0 or "::". A node can listen on such an address, but cannot be
  * reached at it. */
@@ -43,7 +43,7 @@ struct bytes address_bare_host(struct bytes host);
  *
  * Returns TL_ERR_INVALID for the errors of address_parse(), a wildcard, an invalid peer port, or
  * too small a buffer. */
-TL_MUST_CHECK enum tl_err address_parse_node(struct bytes text, char *out_address,
-                                             char *out_peer_address, size_t buffer_bytes);
+enum tl_err address_parse_node(struct bytes text, char *out_address, char *out_peer_address,
+                               size_t buffer_bytes);
 
 #endif

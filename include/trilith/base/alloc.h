@@ -10,6 +10,7 @@
 #ifndef TL_ALLOC_H
 #define TL_ALLOC_H
 
+#include <stdckdint.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -38,8 +39,10 @@ static inline void *xrealloc(void *block, size_t bytes)
 
 static inline void *xreallocarray(void *array, size_t count, size_t element_bytes)
 {
-    TL_ASSERT(count <= SIZE_MAX / element_bytes);
-    return xrealloc(array, count * element_bytes);
+    size_t bytes;
+    bool is_too_large = ckd_mul(&bytes, count, element_bytes);
+    TL_ASSERT(!is_too_large);
+    return xrealloc(array, bytes);
 }
 
 static inline char *xstrdup(const char *text)

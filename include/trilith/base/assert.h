@@ -12,8 +12,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
-_Noreturn void tl_assert_failed(const char *condition, const char *file, int line,
-                                const char *function);
+[[noreturn]] void tl_assert_failed(const char *condition, const char *file, int line,
+                                   const char *function);
 
 /* This assertion is always on, independent of NDEBUG. */
 #define TL_ASSERT(condition)                                            \
@@ -35,11 +35,11 @@ _Noreturn void tl_assert_failed(const char *condition, const char *file, int lin
 #endif
 
 /* Returns *pointer_address and sets it to NULL, which transfers ownership to the caller. */
-#define TL_TAKE(pointer_address)                                    \
-    __extension__({                                                 \
-        __typeof__(*(pointer_address)) taken_ = *(pointer_address); \
-        *(pointer_address) = NULL;                                  \
-        taken_;                                                     \
+#define TL_TAKE(pointer_address)                                \
+    __extension__({                                             \
+        typeof(*(pointer_address)) taken_ = *(pointer_address); \
+        *(pointer_address) = NULL;                              \
+        taken_;                                                 \
     })
 
 /* Casts a void pointer back to the struct that it was made from. The struct starts with
@@ -61,7 +61,5 @@ _Noreturn void tl_assert_failed(const char *condition, const char *file, int lin
 #define TL_MAX(a, b) ((a) > (b) ? (a) : (b))
 /* Returns -1, 0 or 1 if the number `a` is less than, equal to or greater than `b`. */
 #define TL_COMPARE(a, b) (((a) > (b)) - ((a) < (b)))
-
-#define TL_MUST_CHECK __attribute__((warn_unused_result))
 
 #endif

@@ -12,7 +12,6 @@
 #ifndef TL_BUF_H
 #define TL_BUF_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>

@@ -49,8 +49,8 @@ bool config_file_next(struct config_file *file);
  * and no directory with files has its quotes or its comment in the name. */
 bool config_file_check_value(struct config_file *file);
 /* Records an error at the current line, and returns false. */
-__attribute__((format(printf, 2, 3))) bool config_file_refuse(struct config_file *file,
-                                                              const char *format, ...);
+[[gnu::format(printf, 2, 3)]] bool config_file_refuse(struct config_file *file, const char *format,
+                                                      ...);
 void config_file_end(struct config_file *file);
 
 /* Checks a path that does not come from a file, as config_file_check_value() does. Appends the

@@ -29,6 +29,6 @@ extern void (*crash_point_hook)(const char *name);
 /* Arms a crash point, so that SIGKILL ends the process when the point is reached. `text` is "name",
  * or "name:n" for the n-th time (from 1). trilithd built with --enable-verify calls this function
  * with the environment variable TL_CRASH_POINT. Returns false if `text` is malformed. */
-TL_MUST_CHECK _Bool crash_point_arm(const char *text);
+[[nodiscard]] bool crash_point_arm(const char *text);
 
 #endif

@@ -15,7 +15,7 @@ struct current_entry {
     uint32_t group;
     uint64_t index;
 };
-extern _Thread_local volatile struct current_entry current_entry;
+extern thread_local volatile struct current_entry current_entry;
 
 static inline void current_entry_begin(uint32_t group, uint64_t index, const struct buf *entry)
 {

@@ -10,6 +10,8 @@
 #ifndef TL_DECIMAL_H
 #define TL_DECIMAL_H
 
+#include <stdckdint.h>
+
 #include "trilith/base/buf.h"
 
 /* Parses the digits at the start of *text, and advances *text past them. Returns false if there is
@@ -19,8 +21,8 @@ static inline bool parse_u64_prefix(struct bytes *text, uint64_t *out_value)
     uint64_t value = 0;
     size_t at = 0;
     for (; at < text->count && text->data[at] >= '0' && text->data[at] <= '9'; at++) {
-        if (__builtin_mul_overflow(value, 10u, &value)) return false;
-        if (__builtin_add_overflow(value, (uint64_t)(text->data[at] - '0'), &value)) return false;
+        if (ckd_mul(&value, value, 10u)) return false;
+        if (ckd_add(&value, value, (uint64_t)(text->data[at] - '0'))) return false;
     }
     if (at == 0) return false;
     *text = bytes_skip(*text, at);
@@ -59,7 +61,7 @@ static inline bool parse_u64_with_unit(struct bytes text, const struct decimal_u
     if (!parse_u64_prefix(&text, &value)) return false;
     for (size_t i = 0; i < units_count; i++) {
         if (!bytes_equal(text, bytes_of(units[i].name))) continue;
-        if (__builtin_mul_overflow(value, units[i].factor, &value)) return false;
+        if (ckd_mul(&value, value, units[i].factor)) return false;
         *out_value = value;
         return true;
     }

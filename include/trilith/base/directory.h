@@ -7,8 +7,6 @@
 #ifndef TL_DIRECTORY_H
 #define TL_DIRECTORY_H
 
-#include <stdbool.h>
-
 /* Opens, flushes and closes a directory. Unless it is NULL, *out_was_opened receives whether the
  * directory could be opened, because the same errno can mean a wrong path or a broken disk. */
 int directory_flush(const char *path, bool *out_was_opened);

@@ -8,8 +8,6 @@
 #ifndef TL_ERROR_H
 #define TL_ERROR_H
 
-#include <stdbool.h>
-
 #include "trilith/base/assert.h"
 
 /* X(name, number, text). Numbers travel between nodes in replies, so they are never reused. */
@@ -49,7 +47,7 @@
     X(TL_ERR_OLDER_FORMAT, -32, "the data has a format that is too old for this version")    \
     X(TL_ERR_PAGE_FULL, -33, "LMDB cannot split a page")
 
-enum tl_err {
+enum [[nodiscard]] tl_err {
 #define TL_ERR_ENUM(name, number, text) name = number,
     TL_ERR_LIST(TL_ERR_ENUM)
 #undef TL_ERR_ENUM
@@ -78,9 +76,9 @@ struct tl_fault {
 
 /* Sets all fields of *fault, the reason from a printf format. Double quotes and control characters
  * in the texts are replaced, as log.h requires. `fault` may be NULL. */
-__attribute__((format(printf, 5, 6))) void tl_fault_set(struct tl_fault *fault, const char *file,
-                                                        uint32_t group, uint64_t index,
-                                                        const char *format, ...);
+[[gnu::format(printf, 5, 6)]] void tl_fault_set(struct tl_fault *fault, const char *file,
+                                                uint32_t group, uint64_t index, const char *format,
+                                                ...);
 /* Sets fault->is_confined, which tl_fault_set() clears. `fault` may be NULL. */
 void tl_fault_confine(struct tl_fault *fault);
 

@@ -11,8 +11,6 @@
 #ifndef TL_FAULT_COMMAND_H
 #define TL_FAULT_COMMAND_H
 
-#include <stdbool.h>
-
 #define FAULT_COMMAND_BYTES 320u
 
 struct fault_command {

@@ -8,8 +8,6 @@
 #ifndef TL_HINTS_H
 #define TL_HINTS_H
 
-#include <stdbool.h>
-
 #define HINT_EXTRA_ARGUMENT "..."      /* the word that stands for one argument too many */
 #define HINT_NEGATIVE_NUMBER "-NUMBER" /* the word that stands for any negative number */
 

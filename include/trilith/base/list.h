@@ -35,8 +35,8 @@
         }                                                                                       \
     }                                                                                           \
                                                                                                 \
-    __attribute__((unused)) static void list_struct##_push(struct list_struct *list,            \
-                                                           struct item_struct *item)            \
+    [[maybe_unused]] static void list_struct##_push(struct list_struct *list,                   \
+                                                    struct item_struct *item)                   \
     {                                                                                           \
         list_struct##_insert(list, NULL, item);                                                 \
     }                                                                                           \

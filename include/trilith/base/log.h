@@ -10,7 +10,6 @@
 #define TL_LOG_H
 
 #include <stdarg.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -35,17 +34,17 @@ uint64_t log_dropped_count(void);
  * event   one snake_case word
  * format  printf format of "key=value key2=\"two words\"" pairs. The caller puts a value with a
  *         space in double quotes; it must not contain a double quote. NULL means no pairs. */
-__attribute__((format(printf, 3, 4))) void log_event(enum log_level level, const char *event,
-                                                     const char *format, ...);
-__attribute__((format(printf, 3, 0))) void log_event_v(enum log_level level, const char *event,
-                                                       const char *format, va_list args);
+[[gnu::format(printf, 3, 4)]] void log_event(enum log_level level, const char *event,
+                                             const char *format, ...);
+[[gnu::format(printf, 3, 0)]] void log_event_v(enum log_level level, const char *event,
+                                               const char *format, va_list args);
 
 /* Logs a storage fault as an event, with group and index if they are known. */
 void log_fault(const char *event, const struct tl_fault *fault);
 
 /* Works like snprintf(), for layers that do not include stdio.h. Always NUL-terminates the text,
  * and returns the number of bytes written. */
-__attribute__((format(printf, 3, 4))) size_t text_format(char *out_text, size_t text_bytes,
-                                                         const char *format, ...);
+[[gnu::format(printf, 3, 4)]] size_t text_format(char *out_text, size_t text_bytes,
+                                                 const char *format, ...);
 
 #endif

@@ -8,7 +8,6 @@
 #ifndef TL_PRNG_H
 #define TL_PRNG_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct prng {

@@ -8,7 +8,6 @@
 #ifndef TRILITH_PROGRESS_H
 #define TRILITH_PROGRESS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define PROGRESS_CLEAR "\r\033[K" /* erases a bar */
@@ -22,8 +21,8 @@ struct progress {
     uint64_t drawn_ms;
 };
 
-__attribute__((format(printf, 2, 3))) struct progress progress_begin(uint64_t first,
-                                                                     const char *format, ...);
+[[gnu::format(printf, 2, 3)]] struct progress progress_begin(uint64_t first, const char *format,
+                                                             ...);
 /* Redraws the bar. `context` is the struct progress. Always returns true, which tells a caller that
  * uses this function as a callback to continue. */
 bool progress_draw(void *context, uint64_t done, uint64_t end);

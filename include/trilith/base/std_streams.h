@@ -15,6 +15,6 @@
  * the program detects the missing stream.
  *
  * TL_ERR_IO  a closed stream cannot be opened (no /dev/null): the program must not continue. */
-TL_MUST_CHECK enum tl_err std_streams_hold(void);
+enum tl_err std_streams_hold(void);
 
 #endif

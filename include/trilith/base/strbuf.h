@@ -21,8 +21,7 @@ void strbuf_add_byte(struct strbuf *text, uint8_t byte);
 /* Adds bytes for a URL or a form, with percent escapes for all but letters, digits, - and _. */
 void strbuf_add_escaped(struct strbuf *text, struct bytes bytes);
 /* Appends formatted text. No argument may point into `text`. */
-__attribute__((format(printf, 2, 3))) void strbuf_printf(struct strbuf *text, const char *format,
-                                                         ...);
+[[gnu::format(printf, 2, 3)]] void strbuf_printf(struct strbuf *text, const char *format, ...);
 void strbuf_cut(struct strbuf *text, size_t count); /* truncates to `count` bytes */
 void strbuf_clear(struct strbuf *text);             /* frees the data */
 

@@ -7,8 +7,6 @@
 #ifndef TRILITH_CLIENT_ENDPOINT_H
 #define TRILITH_CLIENT_ENDPOINT_H
 
-#include <stdbool.h>
-
 #define CLIENT_ENDPOINT_BYTES_MAX 280u
 
 /* Converts the first endpoint of *list to HOST:PORT, http://HOST:PORT or https://HOST:PORT, and

@@ -13,7 +13,6 @@
 
 #include <jansson.h>
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "trilith/client/client_endpoint.h"

@@ -47,10 +47,9 @@ struct http_server_options {
 
 /* Opens the server, after pump_open(). After an error the caller still runs the loop once, which
  * closes and frees the handles that were opened. */
-TL_MUST_CHECK enum tl_err http_server_open(const struct http_server_options *options,
-                                           struct uv_loop_s *loop, struct pump *pump,
-                                           struct http_server **out_server,
-                                           struct tl_fault *out_fault);
+enum tl_err http_server_open(const struct http_server_options *options, struct uv_loop_s *loop,
+                             struct pump *pump, struct http_server **out_server,
+                             struct tl_fault *out_fault);
 
 /* Returns the port at which the server listens. */
 uint16_t http_server_port(const struct http_server *server);

@@ -152,7 +152,7 @@ void kv_state_deinit(struct kv_state *state);
 
 /* Reads the rules, intents and commit records of the table, between kv_table_begin() and
  * kv_table_end(), unless that is done. kv_state_apply() calls this function too. */
-TL_MUST_CHECK enum tl_err kv_state_load(struct kv_state *state, struct kv_table *table);
+enum tl_err kv_state_load(struct kv_state *state, struct kv_table *table);
 
 /* Returns the keys whose rows have changed since the previous call, as blocks for read_block(). A
  * key may be repeated. The caller releases the result. Returns NULL if any row may have changed: in
@@ -179,8 +179,8 @@ struct bytes kv_sweep_start(const struct version_rules *rules);
  * out_result  set for ENTRY_COMMAND; its results are borrowed until kv_table_end() or the next
  *             call. NULL if no request waits for the result; the gets of a transaction then read no
  *             values. */
-TL_MUST_CHECK enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table,
-                                         const struct buf *entry, struct kv_result *out_result);
+enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const struct buf *entry,
+                           struct kv_result *out_result);
 
 /* Executes a write of a committed intent without a table, as a COMMAND_FINISH after the state
  * `group` would. *row is the owned row of the operation's key, or NULL if the key is absent. It

@@ -42,6 +42,6 @@ void fault_pause(struct pump *pump, uint32_t ms);
 void fault_slow_disk(struct pump *pump, uint32_t ms);
 uint32_t fault_slow_disk_ms(const struct pump *pump);
 /* Sends SIGKILL to this process. */
-_Noreturn void fault_fail_process(struct pump *pump);
+[[noreturn]] void fault_fail_process(struct pump *pump);
 
 #endif

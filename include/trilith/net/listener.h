@@ -35,9 +35,8 @@ struct listen_sockets {
  * TL_ERR_IN_USE     the port is in use at one of the addresses; nothing is left open.
  * TL_ERR_INVALID    this process may not bind the port, for example a port below 1024.
  * TL_ERR_FULL       any other error, such as too many open files; see *out_fault. */
-TL_MUST_CHECK enum tl_err listen_sockets_open(const char *host, uint16_t port,
-                                              struct listen_sockets *out_sockets,
-                                              struct tl_fault *out_fault);
+enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_sockets *out_sockets,
+                                struct tl_fault *out_fault);
 /* Closes the sockets that no other owner has taken. */
 void listen_sockets_close(struct listen_sockets *sockets);
 
@@ -57,8 +56,7 @@ void listen_describe_client(const struct uv_tcp_s *tcp, char out_text[LISTEN_ADD
  *
  * TL_ERR_NOT_FOUND  the host does not resolve.
  * TL_ERR_INVALID    the host has another address, which *out_fault names. */
-TL_MUST_CHECK enum tl_err listen_check_loopback(const char *host, uint16_t port,
-                                                struct tl_fault *out_fault);
+enum tl_err listen_check_loopback(const char *host, uint16_t port, struct tl_fault *out_fault);
 
 /* Returns whether a node that listens only at the host of its own address would be unreachable for
  * other members. That is the case if the host is a name that resolves to a loopback address on this

@@ -13,6 +13,6 @@
 
 /* Starts the relay, which log.h then uses until the process ends. Returns TL_ERR_FULL if no pipe or
  * thread could be created; lines are then written directly to stderr. */
-TL_MUST_CHECK enum tl_err log_relay_start(void);
+enum tl_err log_relay_start(void);
 
 #endif

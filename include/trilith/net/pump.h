@@ -98,8 +98,8 @@ struct pump_disk_times {
 
 /* Opens the node, binds the peer port, starts the threads. The loop is borrowed; turns happen while
  * the caller runs it. */
-TL_MUST_CHECK enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop,
-                                    struct pump **out_pump, struct tl_fault *out_fault);
+enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop,
+                      struct pump **out_pump, struct tl_fault *out_fault);
 /* Undoes pump_open() if the start fails after it, before the caller has run the loop. Restores the
  * data directory to its earlier state. */
 void pump_abandon(struct pump *pump);

@@ -97,7 +97,7 @@ struct node_change {
  *          not complete in time also gets TL_OK, and continues.
  *   an error of node_read() or node_write()
  * Returns the same errors as node_write(). */
-TL_MUST_CHECK enum tl_err node_change(struct node *node, struct node_change *change);
+enum tl_err node_change(struct node *node, struct node_change *change);
 void node_change_cancel(struct node *node, struct node_change *change);
 
 /* ---- leadership ---- */
@@ -149,8 +149,7 @@ struct node_leader_transfer {
  *                   leader yet
  * May return TL_ERR_STARTING, TL_ERR_STOPPING, TL_ERR_DIVERGED, TL_ERR_FULL, or TL_ERR_NOT_FOUND if
  * there is no such group. */
-TL_MUST_CHECK enum tl_err node_leader_transfer(struct node *node,
-                                               struct node_leader_transfer *transfer);
+enum tl_err node_leader_transfer(struct node *node, struct node_leader_transfer *transfer);
 void node_leader_transfer_cancel(struct node *node, struct node_leader_transfer *transfer);
 
 /* ---- queries of the log ---- */
@@ -205,7 +204,7 @@ struct node_log_query {
  *   TL_ERR_TIMEOUT, TL_ERR_STOPPING
  * May return TL_ERR_NOT_FOUND (no such group), TL_ERR_STARTING (also during the log replay, whose
  * reads have priority), TL_ERR_STOPPING or TL_ERR_FULL; on_done is then never called. */
-TL_MUST_CHECK enum tl_err node_log_query(struct node *node, struct node_log_query *query);
+enum tl_err node_log_query(struct node *node, struct node_log_query *query);
 void node_log_query_cancel(struct node *node, struct node_log_query *query);
 #define NODE_DAMAGE_GRACE_NS 1000000000ull
 
@@ -223,25 +222,24 @@ void node_log_query_cancel(struct node *node, struct node_log_query *query);
  * TL_ERR_NOT_FOUND  this node has no replica that serves the group
  * TL_ERR_FULL       NODE_BACKUPS_MAX snapshots are held
  * TL_ERR_DAMAGED, and the errors that node_read() returns */
-TL_MUST_CHECK enum tl_err node_backup_begin(struct node *node, raft_group group, uint64_t *out_id);
+enum tl_err node_backup_begin(struct node *node, raft_group group, uint64_t *out_id);
 /* Begins a snapshot of a tablet like node_backup_begin(), but of its state at a later checkpoint
  * with this id, which is above CHECKPOINT_ANY. The snapshot shows one moment with those of other
  * tablets only if node_checkpoint() succeeds and returns the snapshot's index. A request for the
  * snapshot renews all those of the checkpoint. If the snapshot exists already, returns its id.
  *
  * TL_ERR_FULL  the node has snapshots for NODE_BACKUPS_MAX other checkpoints */
-TL_MUST_CHECK enum tl_err node_backup_register(struct node *node, raft_group tablet,
-                                               uint64_t checkpoint, uint64_t *out_id);
+enum tl_err node_backup_register(struct node *node, raft_group tablet, uint64_t checkpoint,
+                                 uint64_t *out_id);
 /* Returns the id of the snapshot's checkpoint, for node_checkpoint(). It does so only once for all
  * snapshots of that checkpoint, because an id must not be used twice. Otherwise it returns
  * TL_ERR_NOT_FOUND. */
-TL_MUST_CHECK enum tl_err node_backup_claim_checkpoint(struct node *node, uint64_t id,
-                                                       uint64_t *out_checkpoint);
+enum tl_err node_backup_claim_checkpoint(struct node *node, uint64_t id, uint64_t *out_checkpoint);
 /* Keeps a snapshot from expiring. Returns TL_ERR_NOT_FOUND, or the error that has ended it. */
-TL_MUST_CHECK enum tl_err node_backup_renew(struct node *node, uint64_t id);
+enum tl_err node_backup_renew(struct node *node, uint64_t id);
 /* Releases a backup's snapshot. Returns TL_ERR_NOT_FOUND if the id is unknown or the backup has
  * already ended. */
-TL_MUST_CHECK enum tl_err node_backup_end(struct node *node, uint64_t id);
+enum tl_err node_backup_end(struct node *node, uint64_t id);
 
 /* A request for a chunk of a backup's snapshot. Lifetime and cancellation are as for node_write. */
 struct node_chunk_read {
@@ -258,7 +256,7 @@ struct node_chunk_read {
  *   TL_ERR_NOT_FOUND  there is no such snapshot or chunk
  *   any other         the snapshot has ended because of this error: one of node_read(), TL_ERR_IO,
  *                     TL_ERR_NO_SPACE or TL_ERR_DAMAGED */
-TL_MUST_CHECK enum tl_err node_chunk_read(struct node *node, struct node_chunk_read *read);
+enum tl_err node_chunk_read(struct node *node, struct node_chunk_read *read);
 void node_chunk_read_cancel(struct node *node, struct node_chunk_read *read);
 
 /* Returns the state of the cluster's restore (the applied row RESTORE_KEY of group 0), borrowed
@@ -273,7 +271,7 @@ uint64_t node_unwritten_revision(const struct node *node);
 
 /* Starts to check all tables and logs of this node. The check is complete when scrubs_count of the
  * metrics has reached *out_number. Returns the same errors as node_read(). */
-TL_MUST_CHECK enum tl_err node_scrub(struct node *node, uint64_t *out_number);
+enum tl_err node_scrub(struct node *node, uint64_t *out_number);
 
 /* Starts to rewrite the table of a data group; node_status.defrag shows the outcome.
  *
@@ -281,7 +279,7 @@ TL_MUST_CHECK enum tl_err node_scrub(struct node *node, uint64_t *out_number);
  * TL_ERR_BUSY       another table is being rewritten, or snapshots are being received
  * TL_ERR_NO_SPACE   a copy of the live data does not fit on the disk
  * TL_ERR_DAMAGED, and the errors that node_read() returns */
-TL_MUST_CHECK enum tl_err node_defrag(struct node *node, raft_group group);
+enum tl_err node_defrag(struct node *node, raft_group group);
 
 /* ---- fault injection (faults.h declares the other faults) ---- */
 /* Makes the node treat the data directory's file system as full, or ends that simulated fault. */

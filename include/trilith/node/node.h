@@ -108,9 +108,8 @@ struct node_log_read {
     struct node_log_read *next;
 };
 /* Executes a log read, on the thread of the reader. Returns the errors of log_reader_read(). */
-TL_MUST_CHECK enum tl_err node_log_read_execute(struct node_log_read *read,
-                                                struct log_reader *reader,
-                                                struct tl_fault *out_fault);
+enum tl_err node_log_read_execute(struct node_log_read *read, struct log_reader *reader,
+                                  struct tl_fault *out_fault);
 
 /* A step of a snapshot transfer: taking (cutting), reading or staging a snapshot, or opening or
  * deleting a table. */
@@ -261,8 +260,8 @@ void node_options_init(struct node_options *options);
  *                   not contain `address`, contains an address twice, or is too long
  *   TL_ERR_FOREIGN  the store was removed from its cluster
  *   TL_ERR_CORRUPT  log and table contradict each other */
-TL_MUST_CHECK enum tl_err node_open(const struct node_options *options, const struct node_io *io,
-                                    struct node **out_node, struct tl_fault *out_fault);
+enum tl_err node_open(const struct node_options *options, const struct node_io *io,
+                      struct node **out_node, struct tl_fault *out_fault);
 /* Frees the node. All jobs must have completed, or the threads that ran them must have ended.
  * Requests that still wait end with TL_ERR_STOPPING or TL_ERR_UNKNOWN. Accepts NULL. */
 void node_close(struct node *node);
@@ -292,8 +291,7 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
                            const struct tl_fault *fault);
 void node_on_prefetch_done(struct node *node, struct node_prefetch_job *job);
 /* Executes a snapshot job. May be called on any thread, and accesses only the job. */
-TL_MUST_CHECK enum tl_err node_snapshot_job_run(struct node_snapshot_job *job,
-                                                struct tl_fault *out_fault);
+enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault *out_fault);
 enum node_thread {
     NODE_THREAD_SNAPSHOTS,  /* the thread for work on whole tables, for which no request waits */
     NODE_THREAD_BACKGROUND, /* the thread of node_io.log_read() */
@@ -303,8 +301,8 @@ enum node_thread node_snapshot_job_thread(const struct node_snapshot_job *job);
 /* Handles the borrowed payload of a frame. `peer` is the sender according to the connection's
  * hello. If this returns TL_ERR_INVALID, the caller closes the connection and counts the frame as
  * garbage. */
-TL_MUST_CHECK enum tl_err node_on_frame(struct node *node, raft_id peer, enum frame_type type,
-                                        struct bytes payload);
+enum tl_err node_on_frame(struct node *node, raft_id peer, enum frame_type type,
+                          struct bytes payload);
 /* Reports that part of a frame has arrived on the raft connection of `peer`. */
 void node_on_partial_frame(struct node *node, raft_id peer);
 /* Reports that the connection of a class to a peer came up or went down.

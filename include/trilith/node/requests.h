@@ -125,7 +125,7 @@ struct node_write {
  * A transaction across tablets may also return TL_ERR_NO_QUORUM. Its result has no revision, a
  * write in its results has the revision 0 if that is unknown, and the results are empty if they are
  * lost. */
-TL_MUST_CHECK enum tl_err node_write(struct node *node, struct node_write *write);
+enum tl_err node_write(struct node *node, struct node_write *write);
 /* Cancels a write whose client has disconnected, so that on_done will not be called. The write may
  * still be executed. */
 void node_write_cancel(struct node *node, struct node_write *write);
@@ -139,7 +139,7 @@ void node_write_cancel(struct node *node, struct node_write *write);
  * end in time, and otherwise with TL_ERR_TIMEOUT. Any request ends with TL_ERR_BUSY if the pause
  * after the previous checkpoint leaves too little time, and with TL_ERR_NO_SPACE if a tablet has no
  * free space for the checkpoint's log entries. */
-TL_MUST_CHECK enum tl_err node_checkpoint(struct node *node, struct node_write *write, uint64_t id);
+enum tl_err node_checkpoint(struct node *node, struct node_write *write, uint64_t id);
 
 /* The time for which a checkpoint may hold the tablets, and the measurement that it depends on. */
 struct hold_limit {
@@ -194,7 +194,7 @@ struct node_read {
  * round that began after the request has shown that no entry has the token's time. TL_ERR_DAMAGED
  * means that this replica is damaged; use node_fetch(). A local read returns TL_ERR_STARTING until
  * the replica has caught up once, or has the state with which the node stopped cleanly. */
-TL_MUST_CHECK enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_ready);
+enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_ready);
 void node_read_cancel(struct node *node, struct node_read *read);
 /* Returns whether a read that was ready in an earlier turn may still be served, because the node
  * has the same replica of the group and that replica has applied at least as much as then. While a
@@ -356,7 +356,7 @@ struct node_fetch {
  * A fetch with is_at needs no quorum if a replica has applied its revision. It ends with
  * TL_ERR_AHEAD if the group has not reached that revision, and with TL_ERR_COMPACTED if the keys
  * have changed and no reachable replica has the later events. */
-TL_MUST_CHECK enum tl_err node_fetch(struct node *node, struct node_fetch *fetch);
+enum tl_err node_fetch(struct node *node, struct node_fetch *fetch);
 void node_fetch_cancel(struct node *node, struct node_fetch *fetch);
 
 /* ---- watches ---- */
@@ -396,8 +396,7 @@ struct node_watch {
 /* Opens a watch that begins after `positions`, which has a revision for each group; a revision may
  * be in the future. No node_watch_*() function calls a callback. Returns the errors of node_read(),
  * or TL_ERR_FULL if NODE_WATCHES_MAX watches are open. */
-TL_MUST_CHECK enum tl_err node_watch_open(struct node *node, struct node_watch *watch,
-                                          const uint64_t *positions);
+enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const uint64_t *positions);
 /* Tells the node that the caller can accept the watch's next events. Returns whether the node needs
  * a turn to deliver them. */
 bool node_watch_resume(struct node *node, struct node_watch *watch);

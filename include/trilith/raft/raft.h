@@ -232,8 +232,8 @@ void raft_message(struct raft *raft, struct raft_message *message);
  * TL_ERR_NOT_LEADER  nothing was proposed: this node does not lead, or transfers leadership.
  * TL_ERR_FULL        the uncommitted tail is at its limit; nothing was proposed.
  */
-TL_MUST_CHECK enum tl_err raft_propose(struct raft *raft, struct buf *entry, uint64_t time_us,
-                                       raft_index *out_index, raft_term *out_term);
+enum tl_err raft_propose(struct raft *raft, struct buf *entry, uint64_t time_us,
+                         raft_index *out_index, raft_term *out_term);
 
 /* Proposes a change to the voters, learners and epoch of `target`, which must not be joint. A
  * change of voters uses a joint configuration (thesis 4.3), which this or any later leader leaves
@@ -253,9 +253,8 @@ TL_MUST_CHECK enum tl_err raft_propose(struct raft *raft, struct buf *entry, uin
  * TL_ERR_NO_QUORUM   a majority of the target's voters is not active, or a new one has not caught
  *                    up: try again.
  * TL_ERR_FULL        as in raft_propose(). */
-TL_MUST_CHECK enum tl_err raft_propose_conf(struct raft *raft, const struct raft_conf *target,
-                                            uint64_t time_us, raft_index *out_index,
-                                            raft_term *out_term);
+enum tl_err raft_propose_conf(struct raft *raft, const struct raft_conf *target, uint64_t time_us,
+                              raft_index *out_index, raft_term *out_term);
 
 /* Transfers leadership to `target`, or with RAFT_ID_NONE to the best active voter. Until that is
  * done or an election timeout has passed (status.transfer_target), proposals are refused; reads
@@ -266,7 +265,7 @@ TL_MUST_CHECK enum tl_err raft_propose_conf(struct raft *raft, const struct raft
  * TL_ERR_INVALID     the target is this node, not a member, a learner, or a voter that is being
  *                    removed.
  * TL_ERR_NO_QUORUM   no target was named, and no other voter is active. */
-TL_MUST_CHECK enum tl_err raft_transfer(struct raft *raft, raft_id target);
+enum tl_err raft_transfer(struct raft *raft, raft_id target);
 
 /* Sets when the oldest unfinished log commit of this node began, by the clock of raft_advance(), or
  * 0 if no commit is in flight. Called when that time changes, before raft_advance(). A node whose
@@ -351,8 +350,7 @@ void raft_shrink_cache(struct raft *raft, uint64_t bytes);
  * TL_ERR_CORRUPT    the log does not have this entry, either durably or as its base.
  * TL_ERR_NOT_FOUND  the entry at `index` is committed but not in memory; the caller compares it.
  */
-TL_MUST_CHECK enum tl_err raft_recover_applied(struct raft *raft, raft_index index,
-                                               struct hash128 hash);
+enum tl_err raft_recover_applied(struct raft *raft, raft_index index, struct hash128 hash);
 
 /* Reports that the log store has deleted entries: `base` is the newest deleted one, below
  * `applied`. */
@@ -383,9 +381,8 @@ bool raft_snapshot_is_wanted(const struct raft *raft, raft_index index);
  *                   again after the next message.
  * TL_ERR_CORRUPT    the log has other bytes at the same index and term: one of the two is damaged.
  */
-TL_MUST_CHECK enum tl_err raft_snapshot_install(struct raft *raft, raft_id sender,
-                                                const struct raft_base *base,
-                                                const struct raft_conf *conf);
+enum tl_err raft_snapshot_install(struct raft *raft, raft_id sender, const struct raft_base *base,
+                                  const struct raft_conf *conf);
 
 /* Reports that the record that output.verify_index has asked for is intact on disk. */
 void raft_verified(struct raft *raft);

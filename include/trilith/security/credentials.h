@@ -44,16 +44,14 @@ struct credentials_options {
 /* Loads the files. Fails only if the secret file cannot be used; credentials_fault() reports the
  * other files. Until these are usable, the secret signs the node's certificate, and no client CA is
  * trusted. */
-TL_MUST_CHECK enum tl_err credentials_open(const struct credentials_options *options,
-                                           struct credentials **out_credentials,
-                                           struct tl_fault *out_fault);
+enum tl_err credentials_open(const struct credentials_options *options,
+                             struct credentials **out_credentials, struct tl_fault *out_fault);
 /* Frees the credentials; accepts NULL. All sessions between peers must have been destroyed. */
 void credentials_close(struct credentials *credentials);
 /* Reads the files again. New sessions use the new content. An invalid part (enum credentials_part)
  * keeps its earlier content, and does not block the other parts. A certificate in use that has
  * expired or is not valid yet is an error too. Returns the error of the first invalid part. */
-TL_MUST_CHECK enum tl_err credentials_reload(struct credentials *credentials,
-                                             struct tl_fault *out_fault);
+enum tl_err credentials_reload(struct credentials *credentials, struct tl_fault *out_fault);
 
 enum credentials_part {
     CREDENTIALS_PART_SECRET,

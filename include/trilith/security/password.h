@@ -28,10 +28,9 @@ struct password_hash {
 };
 
 /* Hashes the password with a new salt. */
-TL_MUST_CHECK enum tl_err password_hash_create(struct bytes password,
-                                               struct password_hash *out_hash);
+enum tl_err password_hash_create(struct bytes password, struct password_hash *out_hash);
 /* Returns TL_OK if the password has this hash, and TL_ERR_DENIED if not. */
-TL_MUST_CHECK enum tl_err password_verify(struct bytes password, const struct password_hash *hash);
+enum tl_err password_verify(struct bytes password, const struct password_hash *hash);
 
 /* Writes the ticket of a user. The name has 1 to TICKET_NAME_BYTES_MAX bytes. */
 void ticket_sign(const struct secret *secret, struct bytes name, const struct password_hash *hash,

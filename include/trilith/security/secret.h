@@ -12,7 +12,6 @@
 #ifndef TL_SECRET_H
 #define TL_SECRET_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <sys/types.h>

@@ -9,8 +9,6 @@
 #ifndef TL_STATIC_PROGRAM_H
 #define TL_STATIC_PROGRAM_H
 
-#include <stdbool.h>
-
 #ifdef TL_STATIC
 #define IS_STATIC_PROGRAM true
 #else

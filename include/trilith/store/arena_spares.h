@@ -7,7 +7,6 @@
 #ifndef TL_ARENA_SPARES_H
 #define TL_ARENA_SPARES_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* Returns the size of all chunks, whether they are spare or belong to a memtable. */

@@ -18,7 +18,6 @@
 #ifndef TL_COMMIT_DELAY_H
 #define TL_COMMIT_DELAY_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define COMMIT_DELAY_NS 6000000ull /* the longest wait, counted from the end of the last commit */

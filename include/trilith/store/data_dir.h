@@ -44,15 +44,14 @@ struct data_dir;
  * TL_ERR_IO, TL_ERR_NO_SPACE  the directory cannot be created, read or flushed.
  * *out_fault receives the message for the user.
  */
-TL_MUST_CHECK enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_fs,
-                                        struct data_dir **out_dir, struct tl_fault *out_fault);
+enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_fs,
+                          struct data_dir **out_dir, struct tl_fault *out_fault);
 /* Returns false if the directory has no identity file, so that data_dir_open() would create one.
  * Returns true if the file exists, or if its existence cannot be checked. */
 bool data_dir_is_created(const char *path);
 /* Checks that the path is a directory, or can become one, on a file system that data_dir_open()
  * accepts. The check changes nothing, and needs no permission to read the directory. */
-TL_MUST_CHECK enum tl_err data_dir_check_path(const char *path, bool allow_any_fs,
-                                              struct tl_fault *out_fault);
+enum tl_err data_dir_check_path(const char *path, bool allow_any_fs, struct tl_fault *out_fault);
 /* Returns whether the directory contains a table that only a sharded cluster has. Takes no lock.
  * Returns false if the directory cannot be read. */
 bool data_dir_has_tablets(const char *path);
@@ -70,26 +69,24 @@ void data_dir_discard(struct data_dir *dir);
  * TL_ERR_IN_USE, TL_ERR_NEWER_FORMAT, TL_ERR_OLDER_FORMAT, TL_ERR_CORRUPT, TL_ERR_IO
  *                   as data_dir_open().
  */
-TL_MUST_CHECK enum tl_err data_dir_open_to_inspect(const char *path, struct data_dir **out_dir,
-                                                   struct tl_fault *out_fault);
+enum tl_err data_dir_open_to_inspect(const char *path, struct data_dir **out_dir,
+                                     struct tl_fault *out_fault);
 
 /* Opens a directory like data_dir_open_to_inspect(), but writes nothing, and so works on a
  * read-only file system. If out_identity_fault is not NULL, a directory with tables needs no usable
  * identity. Its store id is then zero, its address is empty, and the fault has the reason. */
-TL_MUST_CHECK enum tl_err data_dir_open_to_read(const char *path,
-                                                struct tl_fault *out_identity_fault,
-                                                struct data_dir **out_dir,
-                                                struct tl_fault *out_fault);
+enum tl_err data_dir_open_to_read(const char *path, struct tl_fault *out_identity_fault,
+                                  struct data_dir **out_dir, struct tl_fault *out_fault);
 
 /* Finishes an interrupted data_dir_exchange() or data_dir_set_aside(), and then opens the directory
  * like data_dir_open_to_inspect(). */
-TL_MUST_CHECK enum tl_err data_dir_open_to_recover(const char *path, struct data_dir **out_dir,
-                                                   struct tl_fault *out_fault);
+enum tl_err data_dir_open_to_recover(const char *path, struct data_dir **out_dir,
+                                     struct tl_fault *out_fault);
 /* Replaces the store by the closed store in WORK/exchange/new, on the same file system, and keeps
  * the old store in DIR/recovery. The caller then closes the directory. After a
  * crash or an error it has one complete store, or only data_dir_open_to_recover() opens it. */
-TL_MUST_CHECK enum tl_err data_dir_exchange(const struct data_dir *dir, const char *work,
-                                            struct tl_fault *out_fault);
+enum tl_err data_dir_exchange(const struct data_dir *dir, const char *work,
+                              struct tl_fault *out_fault);
 
 const struct store_id *data_dir_store_id(const struct data_dir *dir);
 /* Returns the number (statfs(2), f_type) of a file system on which a flush may not make data
@@ -102,13 +99,13 @@ const char *data_dir_address(const struct data_dir *dir);
 uint32_t data_dir_formats(const struct data_dir *dir);
 /* Raises the directory's format version to `formats`, at most FORMATS_NEWEST, so that older
  * versions refuse the directory. The change is durable on return. */
-TL_MUST_CHECK enum tl_err data_dir_raise_formats(struct data_dir *dir, uint32_t formats,
-                                                 struct tl_fault *out_fault);
+enum tl_err data_dir_raise_formats(struct data_dir *dir, uint32_t formats,
+                                   struct tl_fault *out_fault);
 
 /* Creates the subdirectory durably, if it is absent, and writes its path to out_path.
  * `name` is "log" or "kv.<group>.<n>". */
-TL_MUST_CHECK enum tl_err data_dir_sub(const struct data_dir *dir, const char *name, char *out_path,
-                                       size_t path_bytes, struct tl_fault *out_fault);
+enum tl_err data_dir_sub(const struct data_dir *dir, const char *name, char *out_path,
+                         size_t path_bytes, struct tl_fault *out_fault);
 
 /* Returns the recorded end of the last scrub in microseconds since 1970, or 0 if there is none. */
 uint64_t data_dir_scrubbed_us(const struct data_dir *dir);
@@ -125,40 +122,37 @@ void data_dir_take_stopped(const struct data_dir *dir, raft_index *out_indexes, 
 /* Creates the marker file `diverged`, which records that this replica's state differs from that of
  * most other replicas. No node serves clients from the directory until it gets a new identity. The
  * marker is durable on return. */
-TL_MUST_CHECK enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group,
-                                                 raft_index index, struct tl_fault *out_fault);
+enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group, raft_index index,
+                                   struct tl_fault *out_fault);
 /* Deletes the marker file `diverged`. If that fails, the marker applies again after a restart. */
 void data_dir_unmark_diverged(const struct data_dir *dir);
 /* Reads the marker file `diverged`. Returns TL_ERR_NOT_FOUND if it does not exist. An unreadable
  * marker counts as present, with *out_index 0. After any other error it is unknown whether the
  * marker exists. */
-TL_MUST_CHECK enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,
-                                            raft_index *out_index, struct tl_fault *out_fault);
+enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,
+                              raft_index *out_index, struct tl_fault *out_fault);
 
 /* Creates the marker file `refused`, which records that the cluster has refused this store because
  * the disk is an outdated copy. The marker is durable on return, and stays until the directory gets
  * a new identity. */
-TL_MUST_CHECK enum tl_err data_dir_mark_refused(const struct data_dir *dir,
-                                                struct tl_fault *out_fault);
+enum tl_err data_dir_mark_refused(const struct data_dir *dir, struct tl_fault *out_fault);
 /* Returns TL_OK if the directory is marked as refused, and TL_ERR_NOT_FOUND if it is not. After any
  * other error the state is unknown. */
-TL_MUST_CHECK enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fault);
+enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fault);
 
 /* These functions create and delete the marker file `recovering`, with which data_dir_open()
  * refuses a store that only waits for data_dir_exchange(). The marker leaves with that store. */
-TL_MUST_CHECK enum tl_err data_dir_mark_recovering(const struct data_dir *dir,
-                                                   struct tl_fault *out_fault);
+enum tl_err data_dir_mark_recovering(const struct data_dir *dir, struct tl_fault *out_fault);
 void data_dir_unmark_recovering(const struct data_dir *dir);
 /* Returns TL_OK unless the directory has that marker, or cannot be checked. */
-TL_MUST_CHECK enum tl_err data_dir_check_recovered(const struct data_dir *dir,
-                                                   struct tl_fault *out_fault);
+enum tl_err data_dir_check_recovered(const struct data_dir *dir, struct tl_fault *out_fault);
 
 /* These functions check and create the marker file `secured`, which records that the directory was
  * used with a cluster secret. The marker stays when the store is set aside. The caller of
  * data_dir_mark_secured() must have the directory open. Errors are those of
  * data_dir_mark_diverged(). */
 bool data_dir_is_secured(const char *path);
-TL_MUST_CHECK enum tl_err data_dir_mark_secured(const char *path, struct tl_fault *out_fault);
+enum tl_err data_dir_mark_secured(const char *path, struct tl_fault *out_fault);
 
 /* The contents of the marker file `damaged`: the addresses of the cluster's members, without store
  * ids. */
@@ -168,9 +162,9 @@ struct data_dir_members {
 };
 
 /* Records that the log or the table of group 0 is damaged. The marker file is durable on return. */
-TL_MUST_CHECK enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
-                                                const struct data_dir_members *members,
-                                                struct tl_fault *out_fault);
+enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
+                                  const struct data_dir_members *members,
+                                  struct tl_fault *out_fault);
 /* Reads the marker file `damaged`, and skips its invalid lines. Returns false if the file is absent
  * or unreadable. */
 bool data_dir_damaged(const struct data_dir *dir, struct data_dir_members *out_members);
@@ -178,8 +172,7 @@ bool data_dir_damaged(const struct data_dir *dir, struct data_dir_members *out_m
 void data_dir_unmark_damaged(const char *path);
 /* Moves all files except the lock into DIR/set-aside, which must not exist yet. The caller then
  * closes the directory. After a crash or an error, data_dir_open() finishes the move. */
-TL_MUST_CHECK enum tl_err data_dir_set_aside(const struct data_dir *dir,
-                                             struct tl_fault *out_fault);
+enum tl_err data_dir_set_aside(const struct data_dir *dir, struct tl_fault *out_fault);
 /* Returns true if DIR/set-aside exists, is being filled, or cannot be checked. */
 bool data_dir_has_set_aside(const struct data_dir *dir);
 /* Reads the members from DIR/set-aside/damaged. Yields no members if that file does not exist. */
@@ -192,31 +185,26 @@ struct data_dir_table {
 };
 
 /* Writes a table's path to out_path, without creating it. */
-TL_MUST_CHECK enum tl_err data_dir_table_path(const struct data_dir *dir,
-                                              struct data_dir_table table, char *out_path,
-                                              size_t path_bytes, struct tl_fault *out_fault);
+enum tl_err data_dir_table_path(const struct data_dir *dir, struct data_dir_table table,
+                                char *out_path, size_t path_bytes, struct tl_fault *out_fault);
 
 /* Creates a table's directory durably, if it is absent, and writes its path to out_path. */
-TL_MUST_CHECK enum tl_err data_dir_table_make(const struct data_dir *dir,
-                                              struct data_dir_table table, char *out_path,
-                                              size_t path_bytes, struct tl_fault *out_fault);
+enum tl_err data_dir_table_make(const struct data_dir *dir, struct data_dir_table table,
+                                char *out_path, size_t path_bytes, struct tl_fault *out_fault);
 /* Creates the directory of a new table in the same way, but replaces a symbolic link. */
-TL_MUST_CHECK enum tl_err data_dir_table_make_new(const struct data_dir *dir,
-                                                  struct data_dir_table table, char *out_path,
-                                                  size_t path_bytes, struct tl_fault *out_fault);
+enum tl_err data_dir_table_make_new(const struct data_dir *dir, struct data_dir_table table,
+                                    char *out_path, size_t path_bytes, struct tl_fault *out_fault);
 
 /* Lists the existing tables, in any order. Stores at most tables_max of them in out_tables, and
  * their total number in *out_count. */
-TL_MUST_CHECK enum tl_err data_dir_tables(const struct data_dir *dir,
-                                          struct data_dir_table *out_tables, uint32_t tables_max,
-                                          uint32_t *out_count, struct tl_fault *out_fault);
+enum tl_err data_dir_tables(const struct data_dir *dir, struct data_dir_table *out_tables,
+                            uint32_t tables_max, uint32_t *out_count, struct tl_fault *out_fault);
 
 /* Deletes the directories of all tables except `tables`, because a crash may have left a table that
  * was being installed or had been replaced. Called at startup, before a table is opened. */
-TL_MUST_CHECK enum tl_err data_dir_keep_tables(const struct data_dir *dir,
-                                               const struct data_dir_table *tables,
-                                               uint32_t tables_count, uint32_t *out_deleted_count,
-                                               struct tl_fault *out_fault);
+enum tl_err data_dir_keep_tables(const struct data_dir *dir, const struct data_dir_table *tables,
+                                 uint32_t tables_count, uint32_t *out_deleted_count,
+                                 struct tl_fault *out_fault);
 
 /* Returns the free bytes of the file system, even if the directory was deleted. */
 uint64_t data_dir_free_bytes(const struct data_dir *dir);

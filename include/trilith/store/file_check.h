@@ -17,8 +17,6 @@
 #ifndef TL_FILE_CHECK_H
 #define TL_FILE_CHECK_H
 
-#include <stdbool.h>
-
 #include "trilith/base/error.h"
 
 struct file_check;
@@ -32,9 +30,8 @@ struct file_check_result {
 };
 
 /* Begins a check of dir/data.mdb. `group` is the group of a table, or UINT32_MAX for the log. */
-TL_MUST_CHECK enum tl_err file_check_begin(const char *dir, uint32_t group,
-                                           struct file_check **out_check,
-                                           struct tl_fault *out_fault);
+enum tl_err file_check_begin(const char *dir, uint32_t group, struct file_check **out_check,
+                             struct tl_fault *out_fault);
 void file_check_end(struct file_check *check); /* accepts NULL */
 
 /* Compares about bytes_max more bytes of the page cache with the disk. Returns true at the end of
@@ -45,9 +42,8 @@ bool file_check_compare(struct file_check *check, uint64_t bytes_max);
  * comparison has found a difference, named databases with more than FILE_CHECK_NAMED_ITEMS_MAX
  * items are skipped: they are Raft logs, which the caller verifies in short transactions. */
 #define FILE_CHECK_NAMED_ITEMS_MAX 4096u
-TL_MUST_CHECK enum tl_err file_check_walk(struct file_check *check, uint32_t items_max,
-                                          uint64_t bytes_max, bool *out_is_done,
-                                          struct tl_fault *out_fault);
+enum tl_err file_check_walk(struct file_check *check, uint32_t items_max, uint64_t bytes_max,
+                            bool *out_is_done, struct tl_fault *out_fault);
 
 /* Returns the version that the walk has read, or NULL if no page differs from the disk. The walk
  * must be done. The version is borrowed from the check. */
@@ -56,13 +52,11 @@ const struct lmdb_version *file_check_differing_version(const struct file_check 
 
 /* Rewrites and flushes the pages that are in use and differ on the disk. The walk must be done.
  * Returns TL_ERR_CORRUPT if the disk still has other bytes afterwards. */
-TL_MUST_CHECK enum tl_err file_check_rewrite(struct file_check *check,
-                                             struct file_check_result *out_result,
-                                             struct tl_fault *out_fault);
+enum tl_err file_check_rewrite(struct file_check *check, struct file_check_result *out_result,
+                               struct tl_fault *out_fault);
 
 /* Checks the structure of all trees and of the free list of a file that no process uses. Writes
  * nothing, and needs no transaction. */
-TL_MUST_CHECK enum tl_err file_check_offline(const char *dir, uint32_t group,
-                                             struct tl_fault *out_fault);
+enum tl_err file_check_offline(const char *dir, uint32_t group, struct tl_fault *out_fault);
 
 #endif

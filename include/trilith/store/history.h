@@ -154,8 +154,8 @@ void history_count_scan_steps(struct history *history, uint64_t steps_count);
  *
  * Returns TL_ERR_COMPACTED if the history lacks revision after + 1 or a requested part of it, such
  * as a dropped previous row, a row that fails its checksum, or a value that Compact has hidden. */
-TL_MUST_CHECK enum tl_err history_read(struct history *history, const struct event_filter *filter,
-                                       uint64_t after, uint64_t last, struct buf *out_events,
-                                       uint64_t *out_position, uint32_t *out_visited_count);
+enum tl_err history_read(struct history *history, const struct event_filter *filter, uint64_t after,
+                         uint64_t last, struct buf *out_events, uint64_t *out_position,
+                         uint32_t *out_visited_count);
 
 #endif

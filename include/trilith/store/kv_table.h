@@ -14,26 +14,25 @@
 
 struct kv_table;
 
-TL_MUST_CHECK enum tl_err kv_table_create(struct views *views, struct kv_table **out_table);
+enum tl_err kv_table_create(struct views *views, struct kv_table **out_table);
 void kv_table_destroy(struct kv_table *table); /* accepts NULL */
 
 /* Begins a batch of entries, which uses one read transaction of the table and ends with
  * kv_table_end(). Within a batch views_freeze() may be called between two entries, and
  * views_flushed() may not be called. */
-TL_MUST_CHECK enum tl_err kv_table_begin(struct kv_table *table);
+enum tl_err kv_table_begin(struct kv_table *table);
 void kv_table_end(struct kv_table *table);
 
 /* Returns the newest value of env_key, including puts of the entry that is being applied. The value
  * is borrowed until kv_table_end(), even if the key is put or deleted before that. The header of a
  * row is checked; a caller that uses the value checks it with row_value_is_valid(). Returns
  * TL_ERR_NOT_FOUND if the key is absent. */
-TL_MUST_CHECK enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key,
-                                       struct bytes *out_value);
+enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key, struct bytes *out_value);
 
 /* Walks the newest values from `start` on, as view_walk() does. Keys and values are borrowed until
  * kv_table_end(). on_item may call kv_table_get(), but must not put or delete. */
-TL_MUST_CHECK enum tl_err kv_table_walk(struct kv_table *table, struct bytes start,
-                                        view_on_item on_item, void *context);
+enum tl_err kv_table_walk(struct kv_table *table, struct bytes start, view_on_item on_item,
+                          void *context);
 
 /* Returns memory for the value that entry `index` gives env_key; the caller fills it before
  * kv_table_publish(). If an entry puts or deletes a key several times, the last write wins.

@@ -12,6 +12,6 @@
 
 /* Returns TL_ERR_INVALID, with a reason in *out_fault, unless the library has the file format of
  * LMDB 0.9. A program calls this function before it touches any file of a store. */
-TL_MUST_CHECK enum tl_err store_check_library(struct tl_fault *out_fault);
+enum tl_err store_check_library(struct tl_fault *out_fault);
 
 #endif

@@ -24,7 +24,7 @@ struct log_rebuild {
 
 /* Writes the needed records to a new file, and durably renames that to the log's file. Returns
  * TL_ERR_CORRUPT, and leaves the log as it is, if a needed record is or may be lost. */
-TL_MUST_CHECK enum tl_err log_rebuild_run(struct log_rebuild *rebuild, struct tl_fault *out_fault);
+enum tl_err log_rebuild_run(struct log_rebuild *rebuild, struct tl_fault *out_fault);
 
 /* Returns whether all records and entries in a version of the log's file pass their checks. The log
  * may be open, if the caller has a transaction that protects the version (file_check.h). */

@@ -171,8 +171,8 @@ struct log_group_info {
  * TL_ERR_IO, TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: details are in *out_fault, which may be NULL.
  * TL_ERR_NOT_FOUND: is_read_only, and there is no log.
  */
-TL_MUST_CHECK enum tl_err log_store_open(const struct log_store_options *options,
-                                         struct log_store **out_store, struct tl_fault *out_fault);
+enum tl_err log_store_open(const struct log_store_options *options, struct log_store **out_store,
+                           struct tl_fault *out_fault);
 void log_store_close(struct log_store *store); /* accepts NULL; readers must be destroyed first */
 
 /* Lists the groups that have a replica in this store, in any order, and returns their number.
@@ -182,20 +182,18 @@ uint32_t log_store_groups(const struct log_store *store,
 
 /* Fills *out_info for a group; `exists` is false if the group was never written or its replica was
  * destroyed. */
-TL_MUST_CHECK enum tl_err log_store_recover(struct log_store *store, raft_group group,
-                                            struct log_group_info *out_info,
-                                            struct tl_fault *out_fault);
+enum tl_err log_store_recover(struct log_store *store, raft_group group,
+                              struct log_group_info *out_info, struct tl_fault *out_fault);
 
 /* Returns the payload of the configuration in force at the group's base, which is above 0. The
  * caller releases it. Errors are those of log_store_recover(). */
-TL_MUST_CHECK enum tl_err log_store_base_conf(struct log_store *store, raft_group group,
-                                              raft_index base, struct buf **out_conf,
-                                              struct tl_fault *out_fault);
+enum tl_err log_store_base_conf(struct log_store *store, raft_group group, raft_index base,
+                                struct buf **out_conf, struct tl_fault *out_fault);
 
 /* Loads the stored outbox into *out_outbox, which must be empty. After TL_ERR_IO or TL_ERR_CORRUPT
  * *out_outbox is still empty. */
-TL_MUST_CHECK enum tl_err log_store_outbox(struct log_store *store, struct outbox *out_outbox,
-                                           struct tl_fault *out_fault);
+enum tl_err log_store_outbox(struct log_store *store, struct outbox *out_outbox,
+                             struct tl_fault *out_fault);
 
 /* Applies all ops, in the order given (a group may have several), as one transaction and returns
  * once it is flushed. The commit is atomic. The first op of a group creates the group. Asserts that
@@ -207,8 +205,8 @@ TL_MUST_CHECK enum tl_err log_store_outbox(struct log_store *store, struct outbo
  * process), TL_ERR_FULL (the map), TL_ERR_NO_SPACE, TL_ERR_CORRUPT: the outcome is unknown, and all
  * later commits fail.
  */
-TL_MUST_CHECK enum tl_err log_store_commit(struct log_store *store, struct log_op *ops,
-                                           uint32_t ops_count, struct tl_fault *out_fault);
+enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32_t ops_count,
+                             struct tl_fault *out_fault);
 
 /* Returns whether the last commit is durable only through its redo record. */
 bool log_store_has_unflushed_meta(const struct log_store *store);
@@ -217,7 +215,7 @@ bool log_store_has_unflushed_meta(const struct log_store *store);
  * the caller does this when no commit has followed for LOG_META_DELAY_NS, and before it closes the
  * store. A failure latches the store. */
 #define LOG_META_DELAY_NS 100000000ull
-TL_MUST_CHECK enum tl_err log_store_flush_meta(struct log_store *store, struct tl_fault *out_fault);
+enum tl_err log_store_flush_meta(struct log_store *store, struct tl_fault *out_fault);
 
 /* Returns the bytes of the pages that hold entries of any group, at the last commit. May be called
  * from any thread. */
@@ -238,8 +236,7 @@ const char *log_store_dir(const struct log_store *store);
 uint32_t log_store_report_foreign_reader(struct log_store *store);
 
 /* Creates a reader, which is a pooled read transaction. May be called from any thread. */
-TL_MUST_CHECK enum tl_err log_reader_create(struct log_store *store,
-                                            struct log_reader **out_reader);
+enum tl_err log_reader_create(struct log_store *store, struct log_reader **out_reader);
 void log_reader_destroy(struct log_reader *reader); /* accepts NULL */
 
 /* Reads entries first, first + 1, ... <= last into out_entries: at most `entries_max` and
@@ -251,10 +248,10 @@ void log_reader_destroy(struct log_reader *reader); /* accepts NULL */
  * TL_ERR_CORRUPT     a record fails its check: *out_fault names file, group and index. No entry is
  *                    returned, not even those before it.
  */
-TL_MUST_CHECK enum tl_err log_reader_read(struct log_reader *reader, raft_group group,
-                                          raft_index first, raft_index last, uint32_t entries_max,
-                                          size_t bytes_max, struct buf **out_entries,
-                                          uint32_t *out_count, struct tl_fault *out_fault);
+enum tl_err log_reader_read(struct log_reader *reader, raft_group group, raft_index first,
+                            raft_index last, uint32_t entries_max, size_t bytes_max,
+                            struct buf **out_entries, uint32_t *out_count,
+                            struct tl_fault *out_fault);
 
 /* Returns the chain hash before the first entry of the last successful read (out_count > 0): that
  * of the previous entry or of the base, as checked by that read. */
@@ -269,13 +266,12 @@ struct hash128 log_reader_previous_hash(const struct log_reader *reader);
  * TL_ERR_CANCELED  on_progress has returned false.
  */
 #define LOG_VERIFY_STEP 4096u
-TL_MUST_CHECK enum tl_err log_reader_verify(struct log_reader *reader, raft_group group,
-                                            bool (*on_progress)(void *context, raft_index index,
-                                                                raft_index last),
-                                            void *context, struct tl_fault *out_fault);
+enum tl_err log_reader_verify(struct log_reader *reader, raft_group group,
+                              bool (*on_progress)(void *context, raft_index index, raft_index last),
+                              void *context, struct tl_fault *out_fault);
 
 /* Begins a read transaction that lasts until the reader is destroyed, for a check of the log's file
  * (file_check.h). The file grows with every commit meanwhile. The reader cannot read afterwards. */
-TL_MUST_CHECK enum tl_err log_reader_pin(struct log_reader *reader, struct tl_fault *out_fault);
+enum tl_err log_reader_pin(struct log_reader *reader, struct tl_fault *out_fault);
 
 #endif

@@ -95,8 +95,8 @@ struct outbox_entry *outbox_add(struct outbox *outbox, raft_group group, struct 
 /* Appends an entry that was loaded from the disk. Takes ownership of `buf`, also on failure.
  * Returns TL_ERR_CORRUPT if the entry is invalid, or its number is not above that of the last
  * entry. */
-TL_MUST_CHECK enum tl_err outbox_restore(struct outbox *outbox, const struct outbox_entry *fields,
-                                         struct buf *buf);
+enum tl_err outbox_restore(struct outbox *outbox, const struct outbox_entry *fields,
+                           struct buf *buf);
 const struct outbox_entry *outbox_find(const struct outbox *outbox, uint64_t number);
 /* Returns whether an entry has this key. */
 bool outbox_holds(const struct outbox *outbox, struct bytes key);

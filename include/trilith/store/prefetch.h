@@ -44,7 +44,7 @@ void prefetch_destroy(struct prefetch *prefetch); /* accepts NULL */
 
 /* Selects the views to which the following keys and ranges belong. Their current view is pinned by
  * a view_reader until prefetch_destroy(). Returns false if the view cannot be read. */
-TL_MUST_CHECK bool prefetch_select(struct prefetch *prefetch, struct views *views);
+[[nodiscard]] bool prefetch_select(struct prefetch *prefetch, struct views *views);
 
 /* Begins a unit, to which the following keys and ranges belong. Returns its number, from 0. */
 uint32_t prefetch_begin_unit(struct prefetch *prefetch);

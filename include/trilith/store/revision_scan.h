@@ -65,10 +65,9 @@ void revision_scan_skip(struct revision_scan *scan, struct bytes key);
  *
  * Returns TL_ERR_COMPACTED if the history lacks a needed event, or its previous row. Other errors
  * are those of view_walk(). */
-TL_MUST_CHECK enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *reader,
-                                            struct history *history, struct history *deletions,
-                                            uint64_t applied, bool *out_is_done,
-                                            struct tl_fault *out_fault);
+enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *reader,
+                              struct history *history, struct history *deletions, uint64_t applied,
+                              bool *out_is_done, struct tl_fault *out_fault);
 void revision_scan_deinit(struct revision_scan *scan); /* may be called repeatedly */
 
 #endif

@@ -26,9 +26,8 @@ struct table_salvage {
  * these items there. The caller clears the result in any case.
  *
  * TL_ERR_NOT_FOUND, TL_ERR_CORRUPT  There is no table, or it has no usable meta page. */
-TL_MUST_CHECK enum tl_err table_salvage(const char *dir, raft_group group, const char *copy_dir,
-                                        struct table_salvage *out_salvage,
-                                        struct tl_fault *out_fault);
+enum tl_err table_salvage(const char *dir, raft_group group, const char *copy_dir,
+                          struct table_salvage *out_salvage, struct tl_fault *out_fault);
 void table_salvage_clear(struct table_salvage *salvage);
 
 struct log_salvage {

@@ -70,32 +70,30 @@ struct scan_bounds {
 bool scan_range_find_bounds(const struct scan_range *range, struct scan_bounds *out_bounds);
 
 /* Reads a lease, even if it has ended. Errors are those of view_get(). */
-TL_MUST_CHECK enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id,
-                                         struct lease *out_lease, struct tl_fault *out_fault);
+enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id, struct lease *out_lease,
+                           struct tl_fault *out_fault);
 /* Writes a page (lease.h) with the lease's keys after `after` to `page`, an empty buf with a
  * capacity of LEASE_PAGE_BYTES_MAX. The buf stays empty if the lease is unknown or has ended.
  * Errors are those of view_walk(). */
-TL_MUST_CHECK enum tl_err scan_lease_page(struct view_reader *reader, uint64_t id,
-                                          struct bytes after, uint64_t lease_time_us,
-                                          struct buf *page, struct tl_fault *out_fault);
+enum tl_err scan_lease_page(struct view_reader *reader, uint64_t id, struct bytes after,
+                            uint64_t lease_time_us, struct buf *page, struct tl_fault *out_fault);
 /* Appends the leases from the id `first` on to `rows`, as the result of a FETCH_LEASES. The walk
  * ends after LEASE_PAGE_KEYS_MAX leases and keys. Errors are those of view_walk(). */
-TL_MUST_CHECK enum tl_err scan_leases(struct view_reader *reader, uint64_t first,
-                                      uint64_t lease_time_us, struct buf *rows,
-                                      uint64_t *out_rows_count, bool *out_is_last,
-                                      struct tl_fault *out_fault);
+enum tl_err scan_leases(struct view_reader *reader, uint64_t first, uint64_t lease_time_us,
+                        struct buf *rows, uint64_t *out_rows_count, bool *out_is_last,
+                        struct tl_fault *out_fault);
 /* Adds the items that scan_leases() would read to a prefetch. */
 void scan_leases_prefetch(uint64_t first, struct prefetch *prefetch);
 /* Sets header->ttl_s of a row that was read from the view. */
-TL_MUST_CHECK enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
-                                        struct row_header *header, struct tl_fault *out_fault);
+enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
+                          struct row_header *header, struct tl_fault *out_fault);
 
 /* Adds the rows that scan_run() would read to a prefetch, but at most PREFETCH_SLICE_ITEMS. */
 void scan_prefetch(const struct scan_page *page, struct prefetch *prefetch);
 
 /* Reads a page, between view_begin() and view_end(). Errors are those of view_walk(); on_row may
  * have been called before an error. */
-TL_MUST_CHECK enum tl_err scan_run(struct view_reader *reader, struct scan_page *page,
-                                   struct tl_fault *out_fault);
+enum tl_err scan_run(struct view_reader *reader, struct scan_page *page,
+                     struct tl_fault *out_fault);
 
 #endif

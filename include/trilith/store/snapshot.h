@@ -46,24 +46,21 @@ struct snapshot_cut_options {
  *
  * TL_ERR_CANCELED, TL_ERR_IO, TL_ERR_NO_SPACE: there is no snapshot.
  */
-TL_MUST_CHECK enum tl_err snapshot_cut(const struct snapshot_cut_options *options,
-                                       struct table_reader *reader, struct snapshot **out_snapshot,
-                                       struct tl_fault *out_fault);
+enum tl_err snapshot_cut(const struct snapshot_cut_options *options, struct table_reader *reader,
+                         struct snapshot **out_snapshot, struct tl_fault *out_fault);
 void snapshot_destroy(struct snapshot *snapshot); /* accepts NULL; deletes the spool */
 
 /* Copies the chunks of a snapshot that is not spooled into a spool, and ends its transaction. The
  * options and errors are those of its cut. After an error the snapshot can only be destroyed. */
-TL_MUST_CHECK enum tl_err snapshot_spool(struct snapshot *snapshot,
-                                         const struct snapshot_cut_options *options,
-                                         struct tl_fault *out_fault);
+enum tl_err snapshot_spool(struct snapshot *snapshot, const struct snapshot_cut_options *options,
+                           struct tl_fault *out_fault);
 bool snapshot_is_spooled(const struct snapshot *snapshot);
 
 bool snapshot_is_paused(const struct snapshot *snapshot);
 /* Continues a paused snapshot_cut() or snapshot_spool(), with its options and errors. After an
  * error the snapshot can only be destroyed. */
-TL_MUST_CHECK enum tl_err snapshot_resume(struct snapshot *snapshot,
-                                          const struct snapshot_cut_options *options,
-                                          struct tl_fault *out_fault);
+enum tl_err snapshot_resume(struct snapshot *snapshot, const struct snapshot_cut_options *options,
+                            struct tl_fault *out_fault);
 
 const struct snapshot_info *snapshot_get_info(const struct snapshot *snapshot);
 
@@ -72,9 +69,8 @@ const struct snapshot_info *snapshot_get_info(const struct snapshot *snapshot);
  * connection.
  *
  * TL_ERR_IO  also when the spool's bytes fail their checksum. */
-TL_MUST_CHECK enum tl_err snapshot_read(struct snapshot *snapshot, uint32_t number,
-                                        size_t head_bytes, struct buf **out_chunk,
-                                        struct tl_fault *out_fault);
+enum tl_err snapshot_read(struct snapshot *snapshot, uint32_t number, size_t head_bytes,
+                          struct buf **out_chunk, struct tl_fault *out_fault);
 
 /* The largest ratio of a table's size to that of its snapshot. Only long keys come close to it. */
 #define SNAPSHOT_EXPANSION_MAX 5u
@@ -95,10 +91,8 @@ struct snapshot_stage_options {
  * TL_ERR_INVALID, TL_ERR_NEWER_FORMAT  not a chunk 0. TL_ERR_FOREIGN: a chunk of another group.
  * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_FULL
  */
-TL_MUST_CHECK enum tl_err snapshot_stage_create(const struct snapshot_stage_options *options,
-                                                struct bytes chunk,
-                                                struct snapshot_stage **out_stage,
-                                                struct tl_fault *out_fault);
+enum tl_err snapshot_stage_create(const struct snapshot_stage_options *options, struct bytes chunk,
+                                  struct snapshot_stage **out_stage, struct tl_fault *out_fault);
 
 /* Returns the number of the next chunk; chunks_count when all have been written. */
 uint32_t snapshot_stage_next(const struct snapshot_stage *stage);
@@ -113,8 +107,8 @@ uint32_t snapshot_stage_next(const struct snapshot_stage *stage);
  *                      After these four errors the stage is unchanged and can continue.
  * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_FULL (the map)  the stage is broken: abort it.
  */
-TL_MUST_CHECK enum tl_err snapshot_stage_write(struct snapshot_stage *stage, struct bytes chunk,
-                                               struct tl_fault *out_fault);
+enum tl_err snapshot_stage_write(struct snapshot_stage *stage, struct bytes chunk,
+                                 struct tl_fault *out_fault);
 
 /* Checks that the items add up to the state's counts and digests, makes the table durable, and
  * frees the stage in every case. After TL_OK its directory holds a table for table_open(), at
@@ -123,8 +117,7 @@ TL_MUST_CHECK enum tl_err snapshot_stage_write(struct snapshot_stage *stage, str
  * TL_ERR_OUT_OF_ORDER  chunks are missing. TL_ERR_INVALID: the items do not add up.
  * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_FULL
  */
-TL_MUST_CHECK enum tl_err snapshot_stage_finish(struct snapshot_stage *stage,
-                                                struct tl_fault *out_fault);
+enum tl_err snapshot_stage_finish(struct snapshot_stage *stage, struct tl_fault *out_fault);
 
 /* Frees the stage and deletes its directory. After an error the next startup deletes the remaining
  * files. Accepts NULL. */

@@ -43,8 +43,8 @@ struct table_options {
  * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: details are in *out_fault.
  * TL_ERR_NOT_FOUND: is_read_only, and there is no table.
  */
-TL_MUST_CHECK enum tl_err table_open(const struct table_options *options, struct table **out_table,
-                                     struct tl_fault *out_fault);
+enum tl_err table_open(const struct table_options *options, struct table **out_table,
+                       struct tl_fault *out_fault);
 void table_close(struct table *table); /* accepts NULL; readers must be destroyed first */
 
 /* Returns a stand-in for a damaged table, without accessing its files. The stand-in has this
@@ -80,15 +80,14 @@ static inline enum table_marker table_marker_add(enum table_marker present, enum
 
 /* Adds a cause durably to the marker of the table in `dir`, as table_marker_add() does. The marker
  * is deleted with the table, or by TABLE_MARKER_NONE. */
-TL_MUST_CHECK enum tl_err table_mark_damaged(const char *dir, enum table_marker mark,
-                                             struct tl_fault *out_fault);
+enum tl_err table_mark_damaged(const char *dir, enum table_marker mark, struct tl_fault *out_fault);
 enum table_marker table_get_marker(const char *dir);
 
 const char *table_dir(const struct table *table); /* may be called from any thread */
 
 /* Deletes the directory of a table, which must not be open, and its files. After a crash in the
  * middle the same call deletes the rest. A missing directory is not an error. */
-TL_MUST_CHECK enum tl_err table_delete(const char *dir, struct tl_fault *out_fault);
+enum tl_err table_delete(const char *dir, struct tl_fault *out_fault);
 
 /* Returns the group state of the last flush, or that found at open. Called on the thread that
  * opened the table, while no flush runs. */
@@ -117,8 +116,8 @@ void table_free_buffers(struct table *table, bool is_busy);
  *
  * TL_ERR_PAGE_FULL: LMDB cannot make these changes in place. The table is unchanged and may be
  * read; the caller continues with table_rebuild(). */
-TL_MUST_CHECK enum tl_err table_flush(struct table *table, const struct memtable *memtable,
-                                      struct tl_fault *out_fault);
+enum tl_err table_flush(struct table *table, const struct memtable *memtable,
+                        struct tl_fault *out_fault);
 
 /* A *sweep* is a series of flushes that keeps the pages that it frees from reuse. The next sweep
  * uses them in the order of their addresses, so that it needs fewer and longer writes. */
@@ -133,8 +132,8 @@ struct sweep {
 };
 
 /* Flushes like table_flush(), as a part of a sweep. Only files on ext4 and XFS are swept. */
-TL_MUST_CHECK enum tl_err table_sweep(struct table *table, const struct memtable *memtable,
-                                      struct sweep *sweep, struct tl_fault *out_fault);
+enum tl_err table_sweep(struct table *table, const struct memtable *memtable, struct sweep *sweep,
+                        struct tl_fault *out_fault);
 
 /* Returns whether a write of an earlier process may have damaged pages of the reader's table on the
  * disk that are intact in the page cache. table_end_disk_check() records that a comparison has left
@@ -163,28 +162,25 @@ struct table_rebuild_options {
  *
  * TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: the old table is damaged.
  * TL_ERR_CANCELED, TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_NO_MEMORY, TL_ERR_FULL (the map) */
-TL_MUST_CHECK enum tl_err table_rebuild(struct table_reader *reader,
-                                        const struct memtable *memtable,
-                                        const struct table_rebuild_options *options,
-                                        struct tl_fault *out_fault);
+enum tl_err table_rebuild(struct table_reader *reader, const struct memtable *memtable,
+                          const struct table_rebuild_options *options, struct tl_fault *out_fault);
 
-TL_MUST_CHECK enum tl_err table_reader_create(struct table *table,
-                                              struct table_reader **out_reader);
+enum tl_err table_reader_create(struct table *table, struct table_reader **out_reader);
 void table_reader_destroy(struct table_reader *reader); /* accepts NULL */
 
 /* Begins a read transaction; *out_index is the index of the state that it sees. The transaction
  * ends with table_reader_end(), or with another begin, and may last at most one turn of the event
  * loop. */
-TL_MUST_CHECK enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_index,
-                                             struct tl_fault *out_fault);
+enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_index,
+                               struct tl_fault *out_fault);
 void table_reader_end(struct table_reader *reader);
 
 /* Looks up an env key (with its kind byte) inside begin/end. *out_value points into the map and is
  * borrowed until table_reader_end(). The key and a row's header are checked (TL_ERR_CORRUPT); the
  * caller checks records and queue items when it decodes them. Returns TL_ERR_NOT_FOUND if the key
  * is absent, and lies between two neighbouring keys that are intact. */
-TL_MUST_CHECK enum tl_err table_get(struct table_reader *reader, struct bytes env_key,
-                                    struct bytes *out_value, struct tl_fault *out_fault);
+enum tl_err table_get(struct table_reader *reader, struct bytes env_key, struct bytes *out_value,
+                      struct tl_fault *out_fault);
 
 /* The result of table_verify(). */
 struct table_totals {
@@ -204,21 +200,20 @@ struct table_totals {
  * TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: see *out_fault. TL_ERR_CANCELED: on_progress returned false.
  */
 #define TABLE_VERIFY_STEP 4096u
-TL_MUST_CHECK enum tl_err table_verify(struct table_reader *reader,
-                                       bool (*on_progress)(void *context, uint64_t items_done,
-                                                           uint64_t items_count),
-                                       void *context, struct table_totals *out_totals,
-                                       struct tl_fault *out_fault);
+enum tl_err table_verify(struct table_reader *reader,
+                         bool (*on_progress)(void *context, uint64_t items_done,
+                                             uint64_t items_count),
+                         void *context, struct table_totals *out_totals,
+                         struct tl_fault *out_fault);
 
 /* These functions make the checks of table_verify() in steps, which may run on different threads.
  * The reader's transaction must have begun, and is borrowed until table_check_end(). A step ends
  * after TABLE_VERIFY_STEP items or bytes_max bytes. After an error the check can only be ended. */
 struct table_check;
-TL_MUST_CHECK enum tl_err table_check_begin(struct table_reader *reader,
-                                            struct table_check **out_check,
-                                            struct tl_fault *out_fault);
-TL_MUST_CHECK enum tl_err table_check_step(struct table_check *check, uint64_t bytes_max,
-                                           bool *out_is_done, struct tl_fault *out_fault);
+enum tl_err table_check_begin(struct table_reader *reader, struct table_check **out_check,
+                              struct tl_fault *out_fault);
+enum tl_err table_check_step(struct table_check *check, uint64_t bytes_max, bool *out_is_done,
+                             struct tl_fault *out_fault);
 void table_check_end(struct table_check *check); /* accepts NULL */
 
 #endif

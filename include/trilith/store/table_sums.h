@@ -40,8 +40,8 @@ struct table_sums {
 /* Checks the next item and adds it to the sums. Returns TL_ERR_CORRUPT or TL_ERR_NEWER_FORMAT, with
  * a static message in *out_reason, if the item is out of order, is malformed or fails a checksum.
  * The state row must not be passed. */
-TL_MUST_CHECK enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key,
-                                         struct bytes value, const char **out_reason);
+enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key, struct bytes value,
+                           const char **out_reason);
 
 /* Returns a description of the first difference between the sums and the state, or NULL if they
  * match. */

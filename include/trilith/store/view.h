@@ -75,27 +75,26 @@ void views_collect(struct views *views);
 
 /* Creates a reader: a pin slot and a table reader. Returns TL_ERR_FULL if VIEW_READERS_MAX or the
  * table's readers_max is reached. */
-TL_MUST_CHECK enum tl_err view_reader_create(struct views *views, struct view_reader **out_reader);
+enum tl_err view_reader_create(struct views *views, struct view_reader **out_reader);
 void view_reader_destroy(struct view_reader *reader); /* accepts NULL */
 bool views_has_readers(const struct views *views);
 
 /* Begins a read, and sets *out_applied to the index that it sees. The read may last one event loop
  * turn at most, and ends with view_end(). A reader has one read at a time. Returns TL_ERR_FULL if a
  * newly installed table has reached its readers_max. */
-TL_MUST_CHECK enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
-                                     struct tl_fault *out_fault);
+enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
+                       struct tl_fault *out_fault);
 void view_end(struct view_reader *reader);
 
 /* Looks up env_key. The value is borrowed until view_end(). The header and value of a row from the
  * table are checked, so that no damaged row is returned. Returns TL_ERR_NOT_FOUND if the key is
  * absent. */
-TL_MUST_CHECK enum tl_err view_get(struct view_reader *reader, struct bytes env_key,
-                                   struct bytes *out_value, struct tl_fault *out_fault);
+enum tl_err view_get(struct view_reader *reader, struct bytes env_key, struct bytes *out_value,
+                     struct tl_fault *out_fault);
 /* Looks up a row like view_get(), but returns only its header. The value is not read, because
  * checking a large value takes time. */
-TL_MUST_CHECK enum tl_err view_get_header(struct view_reader *reader, struct bytes env_key,
-                                          struct row_header *out_header,
-                                          struct tl_fault *out_fault);
+enum tl_err view_get_header(struct view_reader *reader, struct bytes env_key,
+                            struct row_header *out_header, struct tl_fault *out_fault);
 
 /* view_walk() visits env keys in order: forwards from the first key >= start, or backwards from the
  * last key < start, which must then not be empty. Calls on_item until it returns false or no keys
@@ -103,9 +102,8 @@ TL_MUST_CHECK enum tl_err view_get_header(struct view_reader *reader, struct byt
  * on_item can end the walk at every step. Headers of rows are checked; a caller that returns a
  * value to a client checks it with row_value_is_valid(). */
 typedef bool (*view_on_item)(void *context, struct bytes env_key, struct bytes value);
-TL_MUST_CHECK enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
-                                    view_on_item on_item, void *context,
-                                    struct tl_fault *out_fault);
+enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
+                      view_on_item on_item, void *context, struct tl_fault *out_fault);
 
 /* Asks the kernel for all pages of a large value at once. Called before a value from view_walk()
  * or kv_table_get() is read, which would otherwise wait for one page after another. */

@@ -13,7 +13,6 @@
 #define TL_WRITEOUT_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "trilith/base/assert.h"
@@ -58,11 +57,11 @@ struct writeout {
 /* Announces a write. If it begins shortly after the end of the last one, the cached bytes in
  * between are written again as they are, so that the disk gets one request instead of two. No other
  * thread may change these bytes. Returns 0 or an errno. */
-TL_MUST_CHECK int writeout_join(struct writeout *writeout, int fd, uint64_t offset, uint64_t bytes);
+[[nodiscard]] int writeout_join(struct writeout *writeout, int fd, uint64_t offset, uint64_t bytes);
 
 /* Counts a write of adjacent bytes, and writes the portion out if it is complete. Returns 0 or an
  * errno. */
-TL_MUST_CHECK int writeout_step(struct writeout *writeout, int fd, uint64_t bytes);
+[[nodiscard]] int writeout_step(struct writeout *writeout, int fd, uint64_t bytes);
 
 /* Closes a file that has been unlinked and is no longer read. Its blocks are freed in portions,
  * because the file system may discard them, and the log would wait for one large discard.

@@ -128,8 +128,8 @@ static inline size_t attempt_item_bytes(const struct attempt_item *item)
 /* Encodes the item's value. out_bytes must have space for attempt_item_bytes(). */
 void attempt_item_encode(const struct attempt_item *item, uint8_t *out_bytes);
 /* Decodes and checks an item from untrusted bytes. Returns TL_OK or TL_ERR_CORRUPT. */
-TL_MUST_CHECK enum tl_err attempt_item_decode(struct bytes env_key, struct bytes value,
-                                              struct attempt_item *out_item);
+enum tl_err attempt_item_decode(struct bytes env_key, struct bytes value,
+                                struct attempt_item *out_item);
 
 /* A consistent state of all tablets, indexed by the tablet's number minus 1. A COMMAND_HOLD for
  * group 0 requests a checkpoint, and the `results` of its result are this struct. */

@@ -134,12 +134,12 @@ static inline uint64_t renew_lease(const struct command *command, uint32_t i)
 }
 
 /* Appends a token's name to a list for command.partners. Returns false if the buf is full. */
-TL_MUST_CHECK bool partners_add(struct buf *partners, struct bytes name);
+[[nodiscard]] bool partners_add(struct buf *partners, struct bytes name);
 /* Returns whether the caller of a valid command may use the lease. */
 bool command_may_use_lease(const struct command *command, const struct lease *lease);
 
 /* Decodes a command from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. */
-TL_MUST_CHECK enum tl_err command_decode(struct bytes payload, struct command *out_command);
+enum tl_err command_decode(struct bytes payload, struct command *out_command);
 
 /* Returns whether a valid command, and each operation of its transaction, exists in the format
  * version. FORMATS_NONE counts as the oldest version.
@@ -257,6 +257,6 @@ struct kv_result {
 void kv_result_encode(const struct kv_result *result, struct buf *buf);
 /* Returns whether the status, the flags and the results fit each other. */
 bool kv_result_is_valid(const struct kv_result *result);
-TL_MUST_CHECK enum tl_err kv_result_decode(struct reader *reader, struct kv_result *out_result);
+enum tl_err kv_result_decode(struct reader *reader, struct kv_result *out_result);
 
 #endif

@@ -9,7 +9,6 @@
 #ifndef TL_COMMAND_TABLE_H
 #define TL_COMMAND_TABLE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* What a command acts on. The class decides which fields of struct command it may have. */

@@ -38,7 +38,7 @@ struct buf *conf_entry_create_first(const struct raft_conf *conf, uint8_t format
 
 /* Decodes the configuration in the payload of an ENTRY_CONF or an ENTRY_GENESIS. Returns TL_OK, or
  * TL_ERR_INVALID for any other bytes. */
-TL_MUST_CHECK enum tl_err conf_payload_decode(struct bytes payload, struct raft_conf *out_conf);
+enum tl_err conf_payload_decode(struct bytes payload, struct raft_conf *out_conf);
 
 /* Implements entry_formats() for the payload of a genesis or a configuration. */
 uint32_t conf_payload_formats(struct bytes payload);

@@ -27,7 +27,6 @@ size_t digest_report_bytes(uint32_t points_count);
 /* Appends the encoding to `frame`, which must have digest_report_bytes() of spare capacity. */
 void digest_report_encode(const struct digest_report *report, struct buf *frame);
 /* Decodes one report that starts at the reader. Returns TL_OK or TL_ERR_INVALID. */
-TL_MUST_CHECK enum tl_err digest_report_decode(struct reader *reader,
-                                               struct digest_report *out_report);
+enum tl_err digest_report_decode(struct reader *reader, struct digest_report *out_report);
 
 #endif

@@ -69,7 +69,7 @@ void entry_seal(struct buf *entry, struct hash128 previous_hash, struct entry_he
 /* Decodes and checks the header of an entry from disk or from a peer: format, known type,
  * payload_bytes == source.count - ENTRY_HEADER_BYTES, index and term > 0, time in range. Does not
  * check the hash. Returns TL_ERR_CORRUPT, with *out_header unchanged, if a check fails. */
-TL_MUST_CHECK enum tl_err entry_decode(struct bytes source, struct entry_header *out_header);
+enum tl_err entry_decode(struct bytes source, struct entry_header *out_header);
 
 /* Returns the unchecked payload length from the header, so that the caller can find the end of an
  * entry in a sequence. entry_decode() then checks the length. */

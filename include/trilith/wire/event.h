@@ -103,8 +103,8 @@ void history_item_seal(const struct history_item *item, uint8_t out_key[HISTORY_
 /* These two functions parse the key and the value of a history item from untrusted bytes.
  * history_item_decode() returns TL_OK or TL_ERR_CORRUPT. */
 bool history_key_parse(struct bytes env_key, uint64_t *out_first, uint32_t *out_part);
-TL_MUST_CHECK enum tl_err history_item_decode(struct bytes env_key, struct bytes value,
-                                              struct history_item *out_item);
+enum tl_err history_item_decode(struct bytes env_key, struct bytes value,
+                                struct history_item *out_item);
 
 bool event_filter_has_key(const struct event_filter *filter, struct bytes key);
 /* Sets the bounds to the keys that have the prefix and lie in [start, end). Each argument has at

@@ -158,7 +158,7 @@ void fetch_row_write_ttl(struct buf *rows, const struct row_header *header);
 
 /* Returns a sealed frame. Fields that the kind does not use are not encoded. */
 struct buf *fetch_encode(const struct fetch *fetch);
-TL_MUST_CHECK enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch);
+enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch);
 
 struct fetch_reply {
     uint64_t request_id; /* copied from the fetch */
@@ -168,7 +168,7 @@ struct fetch_reply {
 struct buf *fetch_reply_encode(const struct fetch_reply *reply); /* returns a sealed frame */
 /* Decodes a reply and checks its rows, except for their values, which the frame's checksum
  * covers. */
-TL_MUST_CHECK enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_reply);
+enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_reply);
 /* Returns whether a result from a peer has the form that the fetch asks for. */
 bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *result);
 
@@ -181,6 +181,6 @@ struct backfill {
 /* Returns a sealed FRAME_BACKFILL or FRAME_BACKFILL_REPLY. */
 struct buf *backfill_encode(enum frame_type type, const struct backfill *backfill);
 /* Decodes either frame, and checks the events like fetch_reply_decode(). */
-TL_MUST_CHECK enum tl_err backfill_decode(struct bytes payload, struct backfill *out_backfill);
+enum tl_err backfill_decode(struct bytes payload, struct backfill *out_backfill);
 
 #endif

@@ -73,8 +73,8 @@ static inline struct buf *frame_begin(size_t payload_bytes)
 struct buf *frame_create(enum frame_type type, struct bytes payload);
 /* Decodes a frame header. Returns TL_ERR_INVALID if the magic is wrong, the type is unknown, or the
  * payload is too long for the type. */
-TL_MUST_CHECK enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTES],
-                                              struct frame_header *out_header);
+enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTES],
+                                struct frame_header *out_header);
 /* Converts the error number in a reply to an error code. An unknown number, from a newer node,
  * becomes TL_ERR_UNKNOWN, the only error that implies nothing about the request's outcome. */
 enum tl_err frame_error(uint32_t number);
@@ -94,7 +94,7 @@ struct hello {
     struct store_id to;
 };
 struct buf *hello_encode(const struct hello *hello); /* returns a sealed frame */
-TL_MUST_CHECK enum tl_err hello_decode(struct bytes payload, struct hello *out_hello);
+enum tl_err hello_decode(struct bytes payload, struct hello *out_hello);
 
 /* The beginning of a FRAME_RAFT; its messages follow. */
 #define RAFT_BATCH_HEAD_BYTES 40u
@@ -107,8 +107,7 @@ struct raft_batch_head {
     uint64_t map_free_bytes; /* bytes left until the sender's log or fullest table is full */
 };
 void raft_batch_head_encode(const struct raft_batch_head *head, uint8_t *at);
-TL_MUST_CHECK enum tl_err raft_batch_head_decode(struct reader *reader,
-                                                 struct raft_batch_head *out_head);
+enum tl_err raft_batch_head_decode(struct reader *reader, struct raft_batch_head *out_head);
 
 /* A tenant is a number below TENANTS_COUNT that stands for a token in the limits of waiting
  * requests. It is 0 for a request without a token. */
@@ -126,7 +125,7 @@ struct forward {
 struct buf *forward_encode(const struct forward *forward); /* returns a sealed frame */
 /* Decodes a forwarded write. Also validates its command with command_decode(), so that every entry
  * of a log can be applied. */
-TL_MUST_CHECK enum tl_err forward_decode(struct bytes payload, struct forward *out_forward);
+enum tl_err forward_decode(struct bytes payload, struct forward *out_forward);
 
 struct forward_reply {
     uint64_t request_id;
@@ -134,8 +133,7 @@ struct forward_reply {
     struct kv_result result;
 };
 struct buf *forward_reply_encode(const struct forward_reply *reply); /* returns a sealed frame */
-TL_MUST_CHECK enum tl_err forward_reply_decode(struct bytes payload,
-                                               struct forward_reply *out_reply);
+enum tl_err forward_reply_decode(struct bytes payload, struct forward_reply *out_reply);
 
 /* Replies of a snapshot's receiver to the sender. These numbers are sent to peers. */
 enum snapshot_reply {
@@ -152,7 +150,7 @@ struct snapshot_ack {
     struct hash128 id;
 };
 struct buf *snapshot_ack_encode(const struct snapshot_ack *ack); /* returns a sealed frame */
-TL_MUST_CHECK enum tl_err snapshot_ack_decode(struct bytes payload, struct snapshot_ack *out_ack);
+enum tl_err snapshot_ack_decode(struct bytes payload, struct snapshot_ack *out_ack);
 
 /* The end of each log and the terms that a process found on its disk at start. Peers compare them
  * with what the store has acknowledged before, to detect a lost or restored disk. */
@@ -174,8 +172,7 @@ struct disk_state {
     } replicas[GENESIS_GROUPS_MAX];
 };
 struct buf *disk_state_encode(const struct disk_state *disk_state); /* returns a sealed frame */
-TL_MUST_CHECK enum tl_err disk_state_decode(struct bytes payload,
-                                            struct disk_state *out_disk_state);
+enum tl_err disk_state_decode(struct bytes payload, struct disk_state *out_disk_state);
 
 /* The state of a tablet, as reported by its leader. */
 struct report_group {
@@ -254,7 +251,7 @@ struct report {
     struct report_group groups[TABLETS_COUNT];
 };
 struct buf *report_encode(const struct report *report); /* returns a sealed frame */
-TL_MUST_CHECK enum tl_err report_decode(struct bytes payload, struct report *out_report);
+enum tl_err report_decode(struct bytes payload, struct report *out_report);
 
 /* Asks a replica for a snapshot that replaces the sender's damaged table or, if the request is
  * delegated, for a snapshot that the leader's learner needs. The sender repeats the request, and
@@ -270,8 +267,7 @@ struct repair_request {
 };
 /* returns a sealed frame */
 struct buf *repair_request_encode(const struct repair_request *request);
-TL_MUST_CHECK enum tl_err repair_request_decode(struct bytes payload,
-                                                struct repair_request *out_request);
+enum tl_err repair_request_decode(struct bytes payload, struct repair_request *out_request);
 
 /* Results of a leadership transfer. These numbers are sent to peers. */
 enum transfer_verdict {
@@ -299,8 +295,7 @@ struct leader_transfer {
 };
 /* returns a sealed frame */
 struct buf *leader_transfer_encode(const struct leader_transfer *transfer);
-TL_MUST_CHECK enum tl_err leader_transfer_decode(struct bytes payload,
-                                                 struct leader_transfer *out_transfer);
+enum tl_err leader_transfer_decode(struct bytes payload, struct leader_transfer *out_transfer);
 
 struct leader_transfer_reply {
     uint64_t request_id;
@@ -310,7 +305,7 @@ struct leader_transfer_reply {
 };
 struct buf *leader_transfer_reply_encode(
     const struct leader_transfer_reply *reply); /* returns a sealed frame */
-TL_MUST_CHECK enum tl_err leader_transfer_reply_decode(struct bytes payload,
-                                                       struct leader_transfer_reply *out_reply);
+enum tl_err leader_transfer_reply_decode(struct bytes payload,
+                                         struct leader_transfer_reply *out_reply);
 
 #endif

@@ -35,9 +35,8 @@ struct reassembly {
  * TL_ERR_NOT_FOUND  the frame is not complete yet.
  * TL_ERR_INVALID    the part does not continue the frame, or begins a frame that may not be sent in
  *                   parts, or the complete frame fails its checksum. */
-TL_MUST_CHECK enum tl_err reassembly_add(struct reassembly *reassembly, enum frame_type type,
-                                         struct bytes part, struct frame_header *out_header,
-                                         struct bytes *out_payload);
+enum tl_err reassembly_add(struct reassembly *reassembly, enum frame_type type, struct bytes part,
+                           struct frame_header *out_header, struct bytes *out_payload);
 void reassembly_clear(struct reassembly *reassembly);
 
 #endif

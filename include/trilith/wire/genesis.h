@@ -132,7 +132,7 @@ struct buf *genesis_encode(const struct genesis *genesis);
 /* Returns the sealed entry 1 of a group: byte-identical on every node. */
 struct buf *genesis_entry(const struct genesis *genesis, raft_group group);
 /* Decodes a genesis. Returns TL_ERR_INVALID for any other bytes, or duplicate ids or addresses. */
-TL_MUST_CHECK enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis);
+enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis);
 
 /* The reply to a node that asks to join a cluster. "The store" is that of the asking node. These
  * numbers are sent to peers. */
@@ -183,7 +183,6 @@ struct bootstrap_message {
 struct member bootstrap_message_sender(const struct bootstrap_message *message);
 struct buf *bootstrap_message_encode(const struct bootstrap_message *message);
 /* Decodes a bootstrap message. out_message->placement borrows from `source`. */
-TL_MUST_CHECK enum tl_err bootstrap_message_decode(struct bytes source,
-                                                   struct bootstrap_message *out_message);
+enum tl_err bootstrap_message_decode(struct bytes source, struct bootstrap_message *out_message);
 
 #endif

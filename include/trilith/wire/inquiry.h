@@ -32,7 +32,7 @@ struct inquiry {
     struct bytes body; /* the arguments of INQUIRY_FAULT; otherwise empty */
 };
 struct buf *inquiry_encode(const struct inquiry *inquiry); /* returns a sealed frame */
-TL_MUST_CHECK enum tl_err inquiry_decode(struct bytes payload, struct inquiry *out_inquiry);
+enum tl_err inquiry_decode(struct bytes payload, struct inquiry *out_inquiry);
 
 #define CLUSTER_EVENTS_MAX 256u /* limit of the events kept by a node, and of those in a reply */
 #define CLUSTER_EVENT_KIND_BYTES_MAX 32u
@@ -63,7 +63,6 @@ struct cluster_event {
 };
 struct buf *cluster_event_encode(const struct cluster_event *event);
 /* Decodes the next cluster event of a sequence. */
-TL_MUST_CHECK enum tl_err cluster_event_decode(struct reader *reader,
-                                               struct cluster_event *out_event);
+enum tl_err cluster_event_decode(struct reader *reader, struct cluster_event *out_event);
 
 #endif

@@ -84,8 +84,7 @@ struct lease {
 /* Encodes the value of the lease's table item into out_space, and returns it. */
 struct bytes lease_encode(const struct lease *lease, uint8_t out_space[LEASE_BYTES_MAX]);
 /* Decodes a lease's table item from untrusted bytes. Returns TL_OK or TL_ERR_CORRUPT. */
-TL_MUST_CHECK enum tl_err lease_decode(struct bytes env_key, struct bytes value,
-                                       struct lease *out_lease);
+enum tl_err lease_decode(struct bytes env_key, struct bytes value, struct lease *out_lease);
 
 /* Returns whether a caller with this name may use the lease without being an admin. */
 static inline bool lease_is_owned_by(const struct lease *lease, struct bytes name)

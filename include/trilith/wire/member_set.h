@@ -1,7 +1,7 @@
 /* member_set.h - a set of the members of a cluster.
  *
  * Role:       A bit set that is passed by value. Its elements are positions in a list of members,
- *             such as that of the placement: 0 ... CLUSTER_MEMBERS_MAX - 1. {0} is the empty set.
+ *             such as that of the placement: 0 ... CLUSTER_MEMBERS_MAX - 1. {} is the empty set.
  * Thread:     pure.
  */
 
@@ -37,7 +37,7 @@ static inline void member_set_remove(struct member_set *set, uint32_t member)
 /* Returns the set that has only this member. */
 static inline struct member_set member_set_of(uint32_t member)
 {
-    struct member_set set = {0};
+    struct member_set set = {};
     member_set_add(&set, member);
     return set;
 }

@@ -112,6 +112,6 @@ struct buf *placement_first_entry(const struct placement *placement, raft_group 
 struct buf *placement_encode(const struct placement *placement);
 /* Decodes a placement; returns TL_OK or TL_ERR_INVALID. *out_placement is too large for the
  * stack. */
-TL_MUST_CHECK enum tl_err placement_decode(struct bytes source, struct placement *out_placement);
+enum tl_err placement_decode(struct bytes source, struct placement *out_placement);
 
 #endif

@@ -95,7 +95,6 @@ void raft_message_encode(const struct raft_message *message, struct buf *buf);
  * TL_ERR_INVALID. Entries are copied into bufs of their own and pass entry_decode(); their indexes
  * follow `index`, their terms do not decrease and are <= term, their group is the message's. The
  * core checks the chain hashes. On TL_OK the message owns its entries. */
-TL_MUST_CHECK enum tl_err raft_message_decode(struct reader *reader,
-                                              struct raft_message *out_message);
+enum tl_err raft_message_decode(struct reader *reader, struct raft_message *out_message);
 
 #endif

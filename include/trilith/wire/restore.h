@@ -40,7 +40,7 @@ struct seal {
 /* Encodes the value of a seal command into `space`, and returns it. */
 struct bytes seal_encode(const struct seal *seal, uint8_t space[SEAL_BYTES_MAX]);
 /* Decodes the value of a seal command. Returns TL_OK or TL_ERR_INVALID. */
-TL_MUST_CHECK enum tl_err seal_decode(struct bytes source, struct seal *out_seal);
+enum tl_err seal_decode(struct bytes source, struct seal *out_seal);
 
 /* The key of group 0 that records the progress of a restore. The row is created when a restore
  * begins. */
@@ -61,6 +61,6 @@ struct restore {
 };
 void restore_encode(const struct restore *restore, uint8_t out_bytes[RESTORE_BYTES]);
 /* Decodes the value of the row RESTORE_KEY. Returns TL_OK or TL_ERR_INVALID. */
-TL_MUST_CHECK enum tl_err restore_decode(struct bytes source, struct restore *out_restore);
+enum tl_err restore_decode(struct bytes source, struct restore *out_restore);
 
 #endif

@@ -71,8 +71,7 @@ void row_encode_head(struct row_header *header, struct bytes content_type, uint8
 /* Decodes the header of `row`, which contains at least header and content type, and checks its
  * format and checksum; with `is_whole` also that row.count is the length of the row. Returns TL_OK,
  * TL_ERR_CORRUPT or TL_ERR_NEWER_FORMAT. */
-TL_MUST_CHECK enum tl_err row_decode(struct bytes row, bool is_whole,
-                                     struct row_header *out_header);
+enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_header);
 
 /* Returns whether env_key_is_valid() compares the key of this row with a checksum. Accepts
  * untrusted bytes. */
@@ -165,7 +164,7 @@ static inline uint64_t record_queue_time_us(const struct record *record)
 }
 /* Encodes the record into out_bytes, which must have space for record_bytes(record). */
 void record_encode(const struct record *record, uint8_t *out_bytes);
-TL_MUST_CHECK enum tl_err record_decode(struct bytes source, struct record *out_record);
+enum tl_err record_decode(struct bytes source, struct record *out_record);
 /* Returns the contribution of an idempotency record, lease, intent or commit record to the group's
  * records_digest. `env_key` is the whole key, with the kind byte. */
 struct hash128 record_element(struct bytes env_key, struct bytes record);
@@ -178,7 +177,7 @@ struct queue_item {
     uint64_t time_us;   /* record_queue_time_us() */
 };
 void queue_item_encode(const struct queue_item *item, uint8_t out_bytes[QUEUE_ITEM_BYTES]);
-TL_MUST_CHECK enum tl_err queue_item_decode(struct bytes source, struct queue_item *out_item);
+enum tl_err queue_item_decode(struct bytes source, struct queue_item *out_item);
 
 /* The group's state at an applied index. It is kept with a frozen memtable, and stored as the value
  * of ENV_KEY_META. */
@@ -226,8 +225,8 @@ bool group_state_is_too_old(const struct group_state *state);
 /* Encodes state and configuration (opaque bytes, may be empty) with a checksum over both. */
 size_t group_state_encode(const struct group_state *state, struct bytes conf,
                           uint8_t out_bytes[GROUP_STATE_BYTES_MAX]);
-TL_MUST_CHECK enum tl_err group_state_decode(struct bytes source, struct group_state *out_state,
-                                             struct bytes *out_conf);
+enum tl_err group_state_decode(struct bytes source, struct group_state *out_state,
+                               struct bytes *out_conf);
 /* Returns a digest of all fields. Equal logs give equal digests at equal indexes. */
 struct hash128 group_state_digest(const struct group_state *state);
 

@@ -77,7 +77,7 @@ void schedule_key(uint32_t slot, char out_key[SCHEDULE_KEY_BYTES]);
 struct buf *schedule_encode(const struct schedule *schedule);
 /* Decodes the value of the row from untrusted bytes. Returns TL_OK, or TL_ERR_INVALID without
  * changing *out_schedule. */
-TL_MUST_CHECK enum tl_err schedule_decode(struct bytes value, struct schedule *out_schedule);
+enum tl_err schedule_decode(struct bytes value, struct schedule *out_schedule);
 
 /* Returns whether the text has 1 to SCHEDULE_DESTINATION_BYTES_MAX bytes of UTF-8, and no control
  * character. */

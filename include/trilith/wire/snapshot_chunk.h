@@ -47,7 +47,7 @@ struct buf *snapshot_info_encode(const struct snapshot_info *info, size_t head_b
 
 /* Decodes chunk 0. Returns TL_OK, TL_ERR_NEWER_FORMAT, TL_ERR_OLDER_FORMAT, or TL_ERR_INVALID for
  * any other bytes. */
-TL_MUST_CHECK enum tl_err snapshot_info_decode(struct bytes chunk, struct snapshot_info *out_info);
+enum tl_err snapshot_info_decode(struct bytes chunk, struct snapshot_info *out_info);
 
 struct snapshot_chunk {
     struct hash128 id;
@@ -64,8 +64,7 @@ void snapshot_chunk_seal(const struct snapshot_chunk *chunk,
 
 /* Decodes and checks a whole chunk. Returns TL_OK, TL_ERR_NEWER_FORMAT, or TL_ERR_INVALID if the
  * chunk is malformed or fails its checksum. The payload is borrowed from `source`. */
-TL_MUST_CHECK enum tl_err snapshot_chunk_decode(struct bytes source,
-                                                struct snapshot_chunk *out_chunk);
+enum tl_err snapshot_chunk_decode(struct bytes source, struct snapshot_chunk *out_chunk);
 
 static inline size_t snapshot_item_bytes(struct bytes env_key, struct bytes value)
 {

@@ -110,11 +110,11 @@ bool access_value_is_valid(enum access_kind kind, struct bytes value);
 /* Returns the value of the token's row in a new buf. */
 struct buf *token_encode(const struct token *token);
 /* Decodes the value of a token's row from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. */
-TL_MUST_CHECK enum tl_err token_decode(struct bytes value, struct token *out_token);
+enum tl_err token_decode(struct bytes value, struct token *out_token);
 
 /* These functions encode and decode the row of a role, as those above do for a token. */
 struct buf *role_encode(const struct role *role);
-TL_MUST_CHECK enum tl_err role_decode(struct bytes value, struct role *out_role);
+enum tl_err role_decode(struct bytes value, struct role *out_role);
 
 /* ---- texts and their expiry ---- */
 
@@ -125,7 +125,7 @@ uint64_t token_overlap_end_ms(const struct token *token, uint64_t now_ms);
 /* Makes the token's text an earlier text, and limits the remaining life of all earlier texts to
  * `overlap_ms`. The caller then sets the new digest and times. Returns false, and changes nothing,
  * if more than TOKEN_EARLIER_MAX earlier texts would be valid. */
-TL_MUST_CHECK bool token_retire_text(struct token *token, uint64_t now_ms, uint64_t overlap_ms);
+[[nodiscard]] bool token_retire_text(struct token *token, uint64_t now_ms, uint64_t overlap_ms);
 
 /* ---- roles ---- */
 

@@ -143,7 +143,7 @@ size_t txn_largest_part_bytes(const struct txn *txn);
 
 /* Decodes a transaction from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. After TL_OK the
  * caller calls txn_destroy(). */
-TL_MUST_CHECK enum tl_err txn_decode(struct bytes source, struct txn **out_txn);
+enum tl_err txn_decode(struct bytes source, struct txn **out_txn);
 /* Returns the transaction of a COMMAND_TXN, or the part of a COMMAND_PREPARE or COMMAND_DECIDE,
  * that command_decode() has accepted, without checking it again. Returns NULL for any other
  * command. The caller calls txn_destroy(). */
@@ -174,7 +174,7 @@ static inline size_t txn_result_bytes(const struct txn_result *result)
 /* Appends the encoding to `buf`. The results of a transaction are encoded in the order of its
  * operations, without a separator. */
 void txn_result_encode(const struct txn_result *result, struct buf *buf);
-TL_MUST_CHECK enum tl_err txn_result_decode(struct reader *reader, struct txn_result *out_result);
+enum tl_err txn_result_decode(struct reader *reader, struct txn_result *out_result);
 
 /* Returns whether the bytes are a valid sequence of results, possibly empty. */
 bool txn_results_are_valid(struct bytes results);

@@ -86,7 +86,7 @@ bool version_index_has_value(const struct version_index *index, uint64_t revisio
 struct buf *version_index_encode(const struct version_index *index, struct bytes env_key,
                                  uint64_t time_us);
 /* Decodes the value of that row from untrusted bytes. Returns false if it is malformed. */
-TL_MUST_CHECK bool version_index_decode(struct bytes value, struct version_index *out_index);
+[[nodiscard]] bool version_index_decode(struct bytes value, struct version_index *out_index);
 
 /* ---- rules ---- */
 
@@ -138,7 +138,7 @@ void version_rules_merge(struct version_rules *merged, const struct version_rule
 /* Returns the rules as the row of their item, in a new buf. */
 struct buf *version_rules_encode(const struct version_rules *rules, uint64_t time_us);
 /* Decodes the value of that row from untrusted bytes. Returns false if it is malformed. */
-TL_MUST_CHECK bool version_rules_decode(struct bytes value, struct version_rules *out_rules);
+[[nodiscard]] bool version_rules_decode(struct bytes value, struct version_rules *out_rules);
 
 /* ---- commands ---- */
 
@@ -146,7 +146,7 @@ TL_MUST_CHECK bool version_rules_decode(struct bytes value, struct version_rules
 /* Returns a COMMAND_RULE, whose value is in `space`. */
 struct command command_of_rule(const struct version_rule *rule, uint8_t space[RULE_SETTINGS_BYTES]);
 /* Decodes the rule of a COMMAND_RULE. Returns false if it is invalid. */
-TL_MUST_CHECK bool rule_of_command(const struct command *command, struct version_rule *out_rule);
+[[nodiscard]] bool rule_of_command(const struct command *command, struct version_rule *out_rule);
 
 /* The reasons why a COMMAND_RULE has the status KV_CONDITION_FAILED. */
 enum rule_conflict {

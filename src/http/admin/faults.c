@@ -12,8 +12,8 @@
 #define LINE_BYTES (ADDRESS_BYTES_MAX + 64u)
 #define LINE_TYPE "text/plain; charset=utf-8"
 
-_Static_assert(FAULT_PAUSE_MS_MAX == 60000, "REFUSAL_FAULT_PAUSE names it");
-_Static_assert(FAULT_SLOW_DISK_MS_MAX == 5000, "REFUSAL_FAULT_SLOW names it");
+static_assert(FAULT_PAUSE_MS_MAX == 60000, "REFUSAL_FAULT_PAUSE names it");
+static_assert(FAULT_SLOW_DISK_MS_MAX == 5000, "REFUSAL_FAULT_SLOW names it");
 
 /* The outcome of injecting a fault that a client or a peer has requested. */
 struct injection {
@@ -23,8 +23,8 @@ struct injection {
     bool is_fatal;         /* true if the caller must end the process */
 };
 
-__attribute__((format(printf, 2, 3))) static void set_line(struct injection *injection,
-                                                           const char *format, ...)
+[[gnu::format(printf, 2, 3)]] static void set_line(struct injection *injection, const char *format,
+                                                   ...)
 {
     va_list args;
     va_start(args, format);

@@ -157,7 +157,7 @@ void log_serve(struct exchange *exchange)
 
 /* ---- /v1/log/raw ---- */
 
-_Static_assert(LOG_PAGE_ENTRIES_MAX == NODE_LOG_QUERY_ENTRIES_MAX, "a page is one query");
+static_assert(LOG_PAGE_ENTRIES_MAX == NODE_LOG_QUERY_ENTRIES_MAX, "a page is one query");
 
 struct raw_log_read {
     struct node_log_query query;

@@ -236,7 +236,7 @@ static void execute_release(struct exchange *exchange, const struct schedules *s
     }
     struct schedule schedule = copy_schedule(schedules, &change->id);
     if (strcmp(schedule.claim.holder, change->claim.holder) == 0)
-        schedule.claim = (struct backup_claim){.ttl_s = 0};
+        schedule.claim = (struct backup_claim){};
     write_schedule(exchange, schedules, &schedule);
 }
 

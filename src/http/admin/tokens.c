@@ -167,7 +167,7 @@ static bool parse_token(const json_t *root, struct token *out_token, uint64_t *o
         known_count += fields[i] != NULL;
     }
 
-    *out_token = (struct token){.grants_count = 0};
+    *out_token = (struct token){};
     *out_lifetime_ms = 0;
     return known_count == json_object_size(root) && json_is_string(fields[NAME]) &&
            parse_grants(fields[READ], RIGHT_READ, out_token) &&

@@ -462,7 +462,7 @@ static void add_role(struct exchange *exchange)
     } else if (cache->roles_count >= ROLES_MAX) {
         call_fail(call_of(exchange), ETCD_ROLES_FULL);
     } else {
-        struct role role = {.grants_count = 0};
+        struct role role = {};
         int err = uv_random(NULL, NULL, &role.id, sizeof role.id, 0, NULL);
         TL_ASSERT(err == 0); /* TLS already depends on the same random source */
         put_role(exchange, &role);

@@ -175,7 +175,7 @@ bool etcd_is_grpc(const struct exchange *exchange)
 
 /* ---- metrics ---- */
 
-_Static_assert(TL_COUNT_OF(methods) <= GRPC_METHODS_MAX, "each method has its counters");
+static_assert(TL_COUNT_OF(methods) <= GRPC_METHODS_MAX, "each method has its counters");
 
 /* Returns the counters of a method. The rows for further gateway names of a method follow its first
  * row, and share the counters of that row. */

@@ -116,7 +116,7 @@ static void await_defrag(struct exchange *exchange)
  * right. */
 static bool authorize_maintenance(struct exchange *exchange)
 {
-    const struct scan_range all_keys = {.is_reverse = false};
+    const struct scan_range all_keys = {};
     exchange_begin_audit(exchange, !exchange_allows_range(exchange, RIGHT_WRITE, &all_keys));
     return exchange_authorize_range(exchange, RIGHT_WRITE, &all_keys);
 }

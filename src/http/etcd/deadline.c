@@ -5,6 +5,9 @@
  */
 
 #include "call.h"
+
+#include <stdckdint.h>
+
 #include "trilith/base/alloc.h"
 
 #define NS_PER_MS 1000000u
@@ -27,8 +30,9 @@ static bool parse_deadline(const struct exchange *exchange, uint64_t *out_deadli
     const char *unit = memchr(units, text.data[text.count - 1], sizeof units);
     uint64_t count;
     if (unit == NULL || !parse_u64(bytes_make(text.data, text.count - 1), &count)) return false;
-    uint64_t unit_ns = units_ns[unit - units];
-    if (count < INT64_MAX / unit_ns) *out_deadline_ns = exchange->begun_ns + count * unit_ns;
+    int64_t timeout_ns;
+    if (ckd_mul(&timeout_ns, count, units_ns[unit - units])) return true;
+    *out_deadline_ns = exchange->begun_ns + (uint64_t)timeout_ns;
     return true;
 }
 

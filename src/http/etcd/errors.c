@@ -144,6 +144,6 @@ int grpc_http_status(enum grpc_code code)
         [GRPC_UNAVAILABLE] = 503,
         [GRPC_UNAUTHENTICATED] = 401,
     };
-    _Static_assert(TL_COUNT_OF(statuses) == GRPC_CODES_COUNT, "the counters cover every code");
+    static_assert(TL_COUNT_OF(statuses) == GRPC_CODES_COUNT, "the counters cover every code");
     return statuses[code];
 }

@@ -254,7 +254,7 @@ static void on_compacted(struct etcd_call *call, const struct kv_result *result)
 void serve_compact(struct etcd_call *call)
 {
     const Etcd__CompactRequest *request = call->request;
-    const struct scan_range all_keys = {.is_reverse = false};
+    const struct scan_range all_keys = {};
     if (!exchange_authorize_range(call->exchange, RIGHT_WRITE, &all_keys)) return;
     if (request->revision < 0) {
         call_fail(call, ETCD_COMPACTED);

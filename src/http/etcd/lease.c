@@ -594,7 +594,7 @@ static bool fill_time_to_live(struct etcd_call *call, struct view_reader *reader
     const Etcd__TimeToLiveRequest *request = call->request;
     struct listing *listing = call->state;
     Etcd__TimeToLiveResponse *response = (Etcd__TimeToLiveResponse *)listing->response;
-    struct lease lease = {.deadline_us = 0};
+    struct lease lease = {};
     struct tl_fault fault;
     listing->id = (uint64_t)request->id;
     enum tl_err err =

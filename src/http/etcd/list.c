@@ -323,7 +323,7 @@ static bool frame_rows(struct list *list, ProtobufCMessage *response)
 
     if (list->form == LIST_JSON) {
         /* The splice of a placeholder shows where the rows belong. */
-        struct splices splices = {.count = 0};
+        struct splices splices = {};
         message_set_elements(text.pool, response, FIELD_KVS, bytes_make(zeros, sizeof zeros));
         message_add(&text, ENCODING_JSON, response, &splices);
         list->head = bytes_make(text.data, splices.all[0].at);

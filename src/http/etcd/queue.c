@@ -150,7 +150,7 @@ static void handle_row(struct queue *queue, const struct fetch_result *result)
 {
     struct reader rows = reader_make(result->rows);
     struct bytes key, content_type, value;
-    struct row_header header = {.create_revision = 0};
+    struct row_header header = {};
     bool exists = fetch_row_next(&rows, &key, &header, &content_type, &value);
 
     /* The predecessor was chosen for a guessed create revision of the own key. A first key is

@@ -107,5 +107,5 @@ void sorter_deinit(struct sorter *sorter)
 {
     for (size_t i = sorter->taken_count; i < sorter->count; i++) free(sorter->rows[i]);
     free(sorter->rows);
-    *sorter = (struct sorter){.count = 0};
+    *sorter = (struct sorter){};
 }

@@ -187,7 +187,7 @@ static struct txn_condition condition_of(const struct etcd_call *call, const Etc
         [ETCD__COMPARE__TARGET__VALUE] = {TXN_IF_VALUE, ETCD__COMPARE__OPERAND_VALUE},
         [ETCD__COMPARE__TARGET__LEASE] = {TXN_IF_LEASE, ETCD__COMPARE__OPERAND_LEASE},
     };
-    _Static_assert((int)ETCD__COMPARE__RESULT__NOT_EQUAL == (int)TXN_NOT_EQUAL, "the same numbers");
+    static_assert((int)ETCD__COMPARE__RESULT__NOT_EQUAL == (int)TXN_NOT_EQUAL, "the same numbers");
 
     struct txn_condition condition = {
         .type = targets[compare->target].type,

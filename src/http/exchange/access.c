@@ -58,7 +58,7 @@ bool access_allows_login(const struct http_server *server, struct tls *tls)
     return token_cache_find_blocked(&server->tokens, bytes_of(name)) == NULL;
 }
 
-_Static_assert(TICKET_NAME_BYTES_MAX == TOKEN_NAME_BYTES_MAX, "every token can have a ticket");
+static_assert(TICKET_NAME_BYTES_MAX == TOKEN_NAME_BYTES_MAX, "every token can have a ticket");
 
 /* Authenticates a caller by the result of a login. A signature is computed even if the user does
  * not exist, so that the time of the refusal does not reveal a name. */

@@ -756,10 +756,9 @@ typedef void (*lease_on_checked)(void *context, enum tl_err err, const uint64_t 
 
 /* Checks the leases that a command for exchange->group uses. Sets *out_check if on_checked will be
  * called in a later turn. Otherwise sets it to NULL; TL_OK then permits the command. */
-TL_MUST_CHECK enum tl_err lease_check_begin(struct exchange *exchange,
-                                            const struct command *command,
-                                            lease_on_checked on_checked, void *context,
-                                            struct lease_check **out_check);
+enum tl_err lease_check_begin(struct exchange *exchange, const struct command *command,
+                              lease_on_checked on_checked, void *context,
+                              struct lease_check **out_check);
 void lease_check_cancel(struct lease_check *check);
 /* Lets the exchange wait for such a check. Responds with 403, or calls on_checked now or later. */
 void exchange_check_leases(struct exchange *exchange, const struct command *command,

@@ -61,7 +61,7 @@ static enum tl_err read_key(struct token_cache *cache, struct view_reader *reade
     token_cache_remove(cache, kind, name);
 
     /* The key with a NUL is the next possible key. */
-    uint8_t end[ACCESS_KEY_BYTES] = {0};
+    uint8_t end[ACCESS_KEY_BYTES] = {};
     TL_ASSERT(key.count < sizeof end);
     memcpy(end, key.data, key.count);
     const struct scan_range range = {

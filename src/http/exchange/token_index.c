@@ -34,7 +34,7 @@ struct stored_token *stored_token_create(struct bytes name, struct bytes value)
     return stored;
 }
 
-_Static_assert(offsetof(struct stored_role, role) == 0, "the role is the first member");
+static_assert(offsetof(struct stored_role, role) == 0, "the role is the first member");
 
 static struct stored_role *role_at(const struct stored_token *stored, uint32_t index)
 {

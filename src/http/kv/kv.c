@@ -257,7 +257,7 @@ static enum refusal parse_op(const struct exchange *exchange, const struct param
 static void serve_post(struct exchange *exchange)
 {
     struct params params;
-    struct command command = {.increment = 0};
+    struct command command = {};
     if (!parse_request(exchange, &params, &command)) return;
     enum refusal refusal = parse_op(exchange, &params, &command);
     if (refusal != REFUSAL_NONE) {

@@ -204,7 +204,7 @@ static void on_listed(struct exchange *exchange, enum tl_err err, uint32_t at,
     struct reader rows = reader_make(result->rows);
     struct bytes key, content_type, value;
     struct row_header header;
-    struct lease_page page = {.lease.id = 0};
+    struct lease_page page = {};
     for (uint32_t count = 0; fetch_row_next(&rows, &key, &header, &content_type, &value);) {
         bool is_valid = listed_lease_decode(key, &page);
         TL_ASSERT(is_valid); /* fetch_is_served() has checked the rows of a peer */
@@ -252,7 +252,7 @@ static bool parse_request(struct exchange *exchange, struct query_param *params,
                           size_t params_count)
 {
     struct lease_request *lease = exchange_create_state(exchange, sizeof *lease);
-    *lease = (struct lease_request){.id = 0};
+    *lease = (struct lease_request){};
     const struct failure *failure = exchange_parse_query(exchange, params, params_count);
     if (failure == NULL) failure = exchange_parse_options(exchange, NULL);
     if (failure == NULL && exchange->options.condition != CONDITION_NONE) {

@@ -208,7 +208,7 @@ static void on_row(void *context, struct bytes key, const struct row_header *hea
                    struct bytes value)
 {
     struct scan *scan = context;
-    struct bytes content_type = {0};
+    struct bytes content_type = {};
     if (scan->has_content_types && !is_folder(scan, key))
         content_type = row_content_type(scan->page.row, header);
     add_item(scan, key, header, content_type, value);
@@ -487,7 +487,7 @@ static bool maybe_fetch_values(struct exchange *exchange)
 
     uint32_t count = merge_count_certain(merge);
     struct reader reader = reader_make(merge->rows);
-    struct bytes key = {0}, content_type, value;
+    struct bytes key = {}, content_type, value;
     struct row_header header;
     uint32_t tablets = 0;
     bool lacks_value = false;

@@ -143,7 +143,7 @@ static bool parse_field(struct parse *parse, struct object *object)
 
 static bool parse_object(struct parse *parse, struct object *out_object)
 {
-    *out_object = (struct object){.present = 0};
+    *out_object = (struct object){};
     if (json_reader_kind(&parse->reader) != JSON_KIND_OBJECT) {
         return refuse(parse, "the element must be an object");
     }

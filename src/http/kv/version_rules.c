@@ -58,7 +58,7 @@ static void add_rule(struct text *text, const struct exchange *exchange,
 static void respond_rules(struct exchange *exchange)
 {
     const struct rules_request *request = request_of(exchange);
-    struct version_rules merged = {.count = 0};
+    struct version_rules merged = {};
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         struct version_rules rules;
         if (request->values[i].count == 0) continue;
@@ -149,7 +149,7 @@ enum { PARAM_PREFIX, PARAM_COUNT, PARAM_DELETED_FOR, PARAMS_COUNT };
 static bool parse_rule(struct exchange *exchange, const struct query_param params[PARAMS_COUNT])
 {
     static const char counts[] = "an integer from 2 to 100, or 0 to remove the rule";
-    _Static_assert(VERSIONS_COUNT_MIN == 2 && VERSIONS_COUNT_MAX == 100, "the message has both");
+    static_assert(VERSIONS_COUNT_MIN == 2 && VERSIONS_COUNT_MAX == 100, "the message has both");
     struct rules_request *request = request_of(exchange);
     uint64_t count = 1; /* which is refused, because the parameter is required */
     uint64_t deleted_for_s = DELETED_FOR_S_DEFAULT;

@@ -6,7 +6,7 @@
 
 static void ring_drop(struct cluster_event_ring *ring)
 {
-    uint32_t counts[CLUSTER_EVENT_KINDS_MAX] = {0};
+    uint32_t counts[CLUSTER_EVENT_KINDS_MAX] = {};
     for (uint32_t i = 0; i < ring->count; i++) counts[ring->kinds[i]]++;
     uint32_t at = 0;
     for (uint32_t i = 1; i < ring->count; i++) {

@@ -53,7 +53,7 @@ enum kind {
     KIND_RECORDS_FULL,
     KINDS_COUNT
 };
-_Static_assert(KINDS_COUNT <= CLUSTER_EVENT_KINDS_MAX, "the ring counts every kind");
+static_assert(KINDS_COUNT <= CLUSTER_EVENT_KINDS_MAX, "the ring counts every kind");
 
 /* The kinds of cluster events. A batch ends after quiet_ms without a change in another group, and
  * at the latest after ten times that long. */
@@ -168,9 +168,9 @@ static struct cluster_event make_shared(enum kind kind, raft_id subject, uint64_
     return event;
 }
 
-__attribute__((format(printf, 4, 5))) static void record(struct observer *observer, enum kind kind,
-                                                         struct cluster_event event,
-                                                         const char *format, ...)
+[[gnu::format(printf, 4, 5)]] static void record(struct observer *observer, enum kind kind,
+                                                 struct cluster_event event, const char *format,
+                                                 ...)
 {
     char text[CLUSTER_EVENT_TEXT_BYTES_MAX];
     va_list args;
@@ -465,7 +465,7 @@ static void check_replicas(struct http_server *server, const struct node_status 
         held |= UINT64_C(1) << node->groups[i];
     }
     for (raft_group group = 0; group < NODE_GROUPS_MAX; group++) {
-        if ((held >> group & 1) == 0) server->observer->replicas[group] = (struct seen_replica){0};
+        if ((held >> group & 1) == 0) server->observer->replicas[group] = (struct seen_replica){};
     }
 }
 
@@ -510,7 +510,7 @@ static enum liveness check_liveness(struct observer *observer, const struct node
 static void check_members(struct observer *observer, const struct node_status *node)
 {
     const struct node_status *before = &observer->node;
-    enum liveness liveness[CLUSTER_MEMBERS_MAX] = {0};
+    enum liveness liveness[CLUSTER_MEMBERS_MAX] = {};
     for (uint32_t i = 0; i < node->members_count; i++) {
         raft_id id = store_id_raft(&node->members[i].store_id);
         uint32_t at = find_member(before, id);

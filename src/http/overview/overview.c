@@ -98,7 +98,7 @@ static void on_histories(struct exchange *exchange, struct round *round, const v
 
 void overview_history_serve(struct exchange *exchange)
 {
-    _Static_assert(TABLETS_COUNT == 24, "the message names it");
+    static_assert(TABLETS_COUNT == 24, "the message names it");
     struct query_param param = {.name = "group"};
     uint64_t group = NODE_DATA_GROUP;
     if (!exchange_expect_get(exchange, &param, 1) ||
@@ -131,7 +131,7 @@ static void merge(struct round *round)
 static void add_time(struct text *text, uint64_t time_ms)
 {
     const time_t seconds = (time_t)(time_ms / 1000u);
-    struct tm utc = {0};
+    struct tm utc = {};
     (void)gmtime_r(&seconds, &utc); /* cannot fail up to CLUSTER_EVENT_TIME_MS_MAX */
     char stamp[sizeof "9999-12-31T23:59:59"];
     text_add(text, bytes_make(stamp, strftime(stamp, sizeof stamp, "%Y-%m-%dT%H:%M:%S", &utc)));

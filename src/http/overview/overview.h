@@ -50,9 +50,9 @@ void observer_record_stop(struct http_server *server, raft_id id);
 /* Returns whether the member has announced a planned stop, and has not returned since. */
 bool observer_is_stopped(const struct http_server *server, raft_id id);
 /* Records an injected fault. The text continues the sentence "Fault injection ...". */
-__attribute__((format(printf, 3, 4))) void observer_record_fault(struct http_server *server,
-                                                                 enum cluster_event_level level,
-                                                                 const char *format, ...);
+[[gnu::format(printf, 3, 4)]] void observer_record_fault(struct http_server *server,
+                                                         enum cluster_event_level level,
+                                                         const char *format, ...);
 const struct cluster_event_ring *observer_events(const struct http_server *server);
 
 /* ---- inquirer.c ---- */

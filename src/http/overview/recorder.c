@@ -358,4 +358,4 @@ struct buf *recorder_reply(struct http_server *server, enum inquiry_kind kind, r
     return reply;
 }
 
-_Static_assert(GENESIS_GROUPS_MAX <= NODE_GROUPS_MAX, "an inquiry names no other group");
+static_assert(GENESIS_GROUPS_MAX <= NODE_GROUPS_MAX, "an inquiry names no other group");

@@ -708,8 +708,8 @@ void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req)
     connection->waiting_since_ms = uv_now(connection->server->loop);
     move_to_end(&connection->server->http1->connections, &connection->link);
     if (req->http1_is_persistent) {
-        connection->head = (struct head){0};
-        connection->chunks = (struct chunks){0};
+        connection->head = (struct head){};
+        connection->chunks = (struct chunks){};
         connection->is_caller_checked = false;
         return;
     }

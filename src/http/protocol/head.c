@@ -76,7 +76,7 @@ static bool is_http_1_0(struct bytes request_line)
 
 const struct failure *head_check(struct bytes received, struct head *out_head)
 {
-    *out_head = (struct head){0};
+    *out_head = (struct head){};
     struct bytes rest = bytes_make(received.data, TL_MIN(received.count, HEAD_BYTES_MAX));
     struct bytes request_line;
     struct bytes line;

@@ -225,9 +225,9 @@ void http1_create(struct http_server *server,
 
     /* h2o needs the largest body limit of all APIs, because it reads a body before the request is
      * routed. */
-    _Static_assert(KVS_BODY_BYTES_MAX >= ETCD_BODY_BYTES(VALUE_BYTES_MAX) &&
-                       KVS_BODY_BYTES_MAX >= HTTP_TXN_BODY_BYTES_MAX + HTTP_BODY_OVERHEAD_BYTES,
-                   "/kvs has the largest fixed limit");
+    static_assert(KVS_BODY_BYTES_MAX >= ETCD_BODY_BYTES(VALUE_BYTES_MAX) &&
+                      KVS_BODY_BYTES_MAX >= HTTP_TXN_BODY_BYTES_MAX + HTTP_BODY_OVERHEAD_BYTES,
+                  "/kvs has the largest fixed limit");
     config->max_request_entity_size = TL_MAX(server->body_bytes_max, (size_t)KVS_BODY_BYTES_MAX);
     config->http1.req_timeout = HTTP_IDLE_TIMEOUT_MS;
     /* h2o's own HTTP/2 is off, because libh2o 2.2.5 fails an assertion when a client sends a

@@ -9,6 +9,7 @@
 #include "http2.h"
 
 #include <malloc.h>
+#include <stdckdint.h>
 #include <stdlib.h>
 
 /* The maximum length of each free list. Sanitizer builds keep no blocks and do not round sizes up,
@@ -47,7 +48,7 @@ static void *library_malloc(size_t bytes, void *context)
 static void *library_calloc(size_t count, size_t bytes, void *context)
 {
     size_t all_bytes;
-    if (__builtin_mul_overflow(count, bytes, &all_bytes)) return NULL;
+    if (ckd_mul(&all_bytes, count, bytes)) return NULL;
     void *block = library_malloc(all_bytes, context);
     return block != NULL ? memset(block, 0, all_bytes) : NULL;
 }

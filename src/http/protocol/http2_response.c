@@ -149,7 +149,7 @@ static int on_frame_sent(nghttp2_session *frames, const nghttp2_frame *frame, vo
     if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) == 0) return 0;
     struct http2_call *call = http2_call_of(session, frame->hd.stream_id);
     if (call == NULL || call->has_ended) return 0;
-    uint8_t payload[PING_BYTES] = {0};
+    uint8_t payload[PING_BYTES] = {};
     memcpy(payload, &call->id, sizeof call->id);
     call->awaits_ping = !call->is_streamed && call->status >= 400 &&
                         nghttp2_submit_ping(frames, NGHTTP2_FLAG_NONE, payload) == 0;

@@ -27,7 +27,7 @@
 /* Each kind has its own queue, so that a flood in one protocol does not delay the health checks and
  * the clients that share the attacker's address. */
 enum preauth_kind { PREAUTH_HTTP1, PREAUTH_HTTP2, PREAUTH_TLS };
-_Static_assert(PREAUTH_TLS + 1 == ADMISSION_KINDS_COUNT, "each kind has its queue");
+static_assert(PREAUTH_TLS + 1 == ADMISSION_KINDS_COUNT, "each kind has its queue");
 
 static struct http_connection *connection_of(struct admission_entry *entry)
 {
@@ -114,7 +114,7 @@ static enum preauth_kind peek_kind(const struct http_connection *connection)
 {
     if (connection->remote.is_on_metrics_port) return PREAUTH_HTTP1;
     uv_os_fd_t fd;
-    uint8_t first[sizeof HTTP2_FIRST_BYTES - 1] = {0};
+    uint8_t first[sizeof HTTP2_FIRST_BYTES - 1] = {};
     if (uv_fileno((const uv_handle_t *)&connection->tcp, &fd) != 0 ||
         recv(fd, first, sizeof first, MSG_PEEK) <= 0) {
         return PREAUTH_HTTP1;

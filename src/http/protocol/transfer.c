@@ -7,7 +7,7 @@
 
 struct tcp_transfer tcp_transfer_of(int fd)
 {
-    struct tcp_info info = {0};
+    struct tcp_info info = {};
     socklen_t info_bytes = sizeof info;
     (void)getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &info_bytes);
     uint32_t sent_ms = info.tcpi_last_data_sent;

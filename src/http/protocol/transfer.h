@@ -6,7 +6,6 @@
 #ifndef TL_HTTP_TRANSFER_H
 #define TL_HTTP_TRANSFER_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct tcp_transfer {

@@ -11,7 +11,7 @@
 static void put_member_set(json_t *object, const char *name, const struct http_server *server,
                            const struct node_status *node, struct member_set set)
 {
-    raft_id ids[CLUSTER_MEMBERS_MAX] = {0};
+    raft_id ids[CLUSTER_MEMBERS_MAX] = {};
     uint32_t count = 0;
     MEMBER_SET_FOR_EACH (member, set) ids[count++] = store_id_raft(&node->members[member].store_id);
     json_put_addresses(object, name, server, ids, count);

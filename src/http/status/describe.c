@@ -25,7 +25,7 @@ uint32_t describe_view(const struct http_server *server, const struct node_statu
 {
     /* While a node with a wiped disk is being replaced by its new store, two members have the same
      * address. The address is listed once, at the first member's position, if either is up. */
-    bool is_up[CLUSTER_MEMBERS_MAX] = {false};
+    bool is_up[CLUSTER_MEMBERS_MAX] = {};
     uint32_t count = 0;
     for (uint32_t i = 0; i < status->members_count; i++) {
         if (status->member_roles[i] == MEMBER_LEAVING) continue;

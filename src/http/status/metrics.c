@@ -15,8 +15,8 @@
 #define LE_BUCKET_FIRST 15u /* the first exported bucket, <= 31 us */
 #define LE_BUCKET_LAST 99u  /* the last exported bucket, <= 67 s */
 #define LABELS_BYTES_MAX 64u
-_Static_assert(LE_BUCKET_LAST < HISTOGRAM_BUCKETS_COUNT, "a bucket of the histogram");
-_Static_assert(LE_BUCKET_FIRST % 4 == 3 && LE_BUCKET_LAST % 4 == 3, "last quarters of a power");
+static_assert(LE_BUCKET_LAST < HISTOGRAM_BUCKETS_COUNT, "a bucket of the histogram");
+static_assert(LE_BUCKET_FIRST % 4 == 3 && LE_BUCKET_LAST % 4 == 3, "last quarters of a power");
 
 static void add_head(struct text *text, const char *name, const char *type, const char *help)
 {
@@ -541,7 +541,7 @@ static void get_group_values(const struct http_server *server, const struct node
         status.digests == NODE_DIGESTS_DIVERGED,
         status.differing_count,
     };
-    _Static_assert(TL_COUNT_OF(row) == TL_COUNT_OF(group_metrics), "a value for every metric");
+    static_assert(TL_COUNT_OF(row) == TL_COUNT_OF(group_metrics), "a value for every metric");
     memcpy(out_values, row, sizeof row);
 }
 
@@ -714,8 +714,8 @@ static void add_requests(struct text *text, const struct http_counters *counters
         [METHOD_GET] = "GET",   [METHOD_HEAD] = "HEAD",     [METHOD_PUT] = "PUT",
         [METHOD_POST] = "POST", [METHOD_DELETE] = "DELETE", [METHOD_OTHER] = "other",
     };
-    _Static_assert(TL_COUNT_OF(families) == FAMILIES_COUNT, "a name for each");
-    _Static_assert(TL_COUNT_OF(methods) == METHODS_COUNT, "a name for each");
+    static_assert(TL_COUNT_OF(families) == FAMILIES_COUNT, "a name for each");
+    static_assert(TL_COUNT_OF(methods) == METHODS_COUNT, "a name for each");
 
     add_head(text, "http_requests_total", "counter", "Requests that got a response.");
     for (size_t family = 0; family < FAMILIES_COUNT; family++) {

@@ -267,7 +267,7 @@ static uint64_t mark_escaped(uint64_t word)
 }
 
 /* GCC and clang keep this type in one vector register on processors that have them. */
-typedef uint8_t byte_block __attribute__((vector_size(16)));
+typedef uint8_t byte_block [[gnu::vector_size(16)]];
 
 static bool needs_escape(const uint8_t *data)
 {

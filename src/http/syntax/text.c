@@ -146,7 +146,7 @@ static char *put_json_byte(char *to, uint8_t byte)
 }
 
 /* GCC and clang keep this type in one vector register. */
-typedef uint8_t byte_block __attribute__((vector_size(16)));
+typedef uint8_t byte_block [[gnu::vector_size(16)]];
 
 /* Escapes are counted 16 bytes at a time, so that it is cheap to refuse a value that is full of
  * escapes. */

@@ -60,7 +60,7 @@ void text_add_base64(struct text *text, struct bytes bytes);
 #define TEXT_NAME_BYTES_MAX 32u
 void text_add_name(struct text *text, struct bytes name);
 
-__attribute__((format(printf, 2, 3))) void text_printf(struct text *text, const char *format, ...);
+[[gnu::format(printf, 2, 3)]] void text_printf(struct text *text, const char *format, ...);
 
 static inline struct bytes text_bytes(const struct text *text)
 {

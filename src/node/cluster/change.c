@@ -375,7 +375,7 @@ static bool is_able(struct node *node, raft_id id)
  * would have a quorum. */
 static bool describe_tolerance(struct node_change *change, const struct placement *next)
 {
-    struct member_set up = {0}, able = {0};
+    struct member_set up = {}, able = {};
     for (uint32_t i = 0; i < next->members_count; i++) {
         raft_id id = store_id_raft(&next->members[i].member.store_id);
         if (!is_reachable(change, id)) continue;
@@ -755,7 +755,7 @@ static void on_read(struct node_read *read, enum tl_err err)
     }
     const struct placement_member *holder = placement_holder(node->placement, change->address);
     /* The change may be a retry, so clear the result of the earlier attempt. */
-    change->report = (struct node_change_report){.epoch = 0};
+    change->report = (struct node_change_report){};
     if (change->kind == NODE_CHANGE_DRAIN || change->kind == NODE_CHANGE_UNDRAIN) {
         decide_drain(change);
     } else if (change->kind != NODE_CHANGE_ADD) {
@@ -900,7 +900,7 @@ enum tl_err node_change(struct node *node, struct node_change *change)
     if (node->changes.count == NODE_CHANGES_MAX) return TL_ERR_FULL;
     TL_ASSERT(change->on_done != NULL);
     change->node = node;
-    change->report = (struct node_change_report){.epoch = 0};
+    change->report = (struct node_change_report){};
     change->joiner_id = RAFT_ID_NONE;
     change->tablets = 0;
     change->quorum_until_ns =

@@ -16,8 +16,7 @@
 /* ---- bootstrap.c ---- */
 /* Checks the configured member addresses, and prepares a node without a cluster to form or join
  * one. If `refusal` is not NULL, fails with that text as the reason. */
-TL_MUST_CHECK enum tl_err node_bootstrap_init(struct node *node, const char *refusal,
-                                              struct tl_fault *out_fault);
+enum tl_err node_bootstrap_init(struct node *node, const char *refusal, struct tl_fault *out_fault);
 void node_bootstrap_step(struct node *node);
 void node_bootstrap_written(struct node *node);
 void node_bootstrap_waits_for(const struct node *node, char *out_text, size_t text_bytes);
@@ -55,7 +54,7 @@ void node_member_begin(struct node *node, const struct genesis *genesis);
 /* Loads the placement (members and replicas) from the LMDB table of group 0, the metadata group.
  * Returns TL_ERR_NOT_FOUND if none is stored yet, or an error of kv_table_get() with details in
  * *out_fault. */
-TL_MUST_CHECK enum tl_err node_member_load(struct node *node, struct tl_fault *out_fault);
+enum tl_err node_member_load(struct node *node, struct tl_fault *out_fault);
 /* Reloads the placement (members and replicas) if group 0, the Raft group that stores it, has
  * applied entries or a snapshot since the last load. */
 void node_member_refresh(struct node *node);
@@ -68,8 +67,8 @@ const struct placement *node_member_newest(const struct node *node);
 /* Proposes `placement` as the cluster's new list of members and replicas. on_done gets
  * KV_CONDITION_FAILED if the stored list has changed meanwhile. Returns the errors of
  * node_write(). */
-TL_MUST_CHECK enum tl_err node_member_write(struct node *node, struct node_write *write,
-                                            const struct placement *placement);
+enum tl_err node_member_write(struct node *node, struct node_write *write,
+                              const struct placement *placement);
 /* Adds a joiner to `next` like placement_add(), and decides whether the joiner votes. */
 enum placement_verdict node_member_add(const struct node *node, struct placement *next,
                                        const struct member *joiner);

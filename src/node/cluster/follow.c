@@ -225,7 +225,7 @@ static bool may_have_writes(const struct node *node, const struct node_peer *pee
 static struct member_set find_sending(const struct node_group *group)
 {
     struct node *node = group->node;
-    struct member_set sending = {0};
+    struct member_set sending = {};
     if (group->id == 0 && !node_is_sharded(node)) return sending;
 
     for (uint32_t i = 0; i < node->placement->members_count; i++) {
@@ -270,7 +270,7 @@ static void follow(struct node_group *group, struct knowledge *knowledge)
     if (placement_follow(node->placement, &outlook, &target)) {
         if (!wait_for_archives(group, status, &target)) propose(group, &target);
     } else if (is_over) {
-        group->archive_wait = (struct archive_wait){.term = 0};
+        group->archive_wait = (struct archive_wait){};
     }
 }
 
@@ -304,7 +304,7 @@ static void follow_tablet(struct node_group *group)
     if (placement_follow_tablet(node->placement, &outlook, &target)) {
         if (!wait_for_archives(group, &status, &target)) propose(group, &target);
     } else if (is_over) {
-        group->archive_wait = (struct archive_wait){.term = 0};
+        group->archive_wait = (struct archive_wait){};
     }
 }
 

@@ -52,7 +52,7 @@
 
 static uint64_t bit_of(raft_group group)
 {
-    _Static_assert(NODE_GROUPS_MAX <= 64, "a set of groups has 64 bits");
+    static_assert(NODE_GROUPS_MAX <= 64, "a set of groups has 64 bits");
     return UINT64_C(1) << group;
 }
 
@@ -114,7 +114,7 @@ static void survey_group(const struct node_group *group, const struct placement_
  * vote. Returns the groups that should have a replica on this node. */
 static struct wanted survey(const struct node *node, struct node_readiness *readiness)
 {
-    struct wanted wanted = {.all = 0};
+    struct wanted wanted = {};
     const struct placement_member *self = placement_find(node->placement, node->self);
     for (uint32_t i = 0; i < node->routes_count; i++) {
         survey_group(node->groups[i], self, &wanted, readiness);
@@ -297,7 +297,7 @@ static bool is_alone_in_view(const struct node *node)
 static bool assess(const struct node *node, struct node_readiness *out_readiness)
 {
     *out_readiness = (struct node_readiness){.group = UINT32_MAX};
-    struct wanted wanted = {.all = 0};
+    struct wanted wanted = {};
     if (node->groups_count > 0) wanted = survey(node, out_readiness);
 
     const char *obstacle = find_process_obstacle(node);

@@ -53,8 +53,8 @@ static bool is_zone_down(const struct node *node, const char *zone, struct membe
  * replicas counts only if its whole zone is down. */
 static bool is_outage(const struct node *node)
 {
-    struct member_set up = {0};
-    struct member_set down = {0};
+    struct member_set up = {};
+    struct member_set down = {};
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];
         bool is_down = !node_peer_is_up(node, peer) || node_is_reported_down(node, peer->id, NULL);
@@ -208,7 +208,7 @@ static uint64_t unlimited_bytes(const void *context, raft_id store)
 static struct member_set find_down(const struct member_outlook *present)
 {
     const struct placement *placement = present->node->placement;
-    struct member_set down = {0};
+    struct member_set down = {};
     for (uint32_t i = 0; i < placement->members_count; i++) {
         raft_id store = store_id_raft(&placement->members[i].member.store_id);
         if (!present->plan.is_up(present, store)) member_set_add(&down, i);

@@ -23,7 +23,7 @@ static bool can_group_spare(const struct node_group *group, raft_id damaged)
     if (group->leader.id == damaged || !node_group_reaches_leader(group)) return false;
 
     struct voters voters = node_group_voters(group);
-    struct member_set all = voters_all(&voters), healthy = {0};
+    struct member_set all = voters_all(&voters), healthy = {};
     MEMBER_SET_FOR_EACH (member, all) {
         raft_id store = group->node->peers[member].id;
         if (store != damaged && is_healthy(group, store)) member_set_add(&healthy, member);

@@ -21,8 +21,8 @@
 #define REPLY_NS 3000000000ull
 #define REPLY_STALL_NS (STALL_NS / 4)
 
-_Static_assert(PIECE_BYTES + HISTORY_READ_BYTES_MAX < FRAME_PAYLOAD_BYTES_MAX,
-               "a frame holds any piece");
+static_assert(PIECE_BYTES + HISTORY_READ_BYTES_MAX < FRAME_PAYLOAD_BYTES_MAX,
+              "a frame holds any piece");
 
 static void send_frame(struct node *node, raft_id peer, enum frame_type type,
                        const struct backfill *backfill)
@@ -181,12 +181,12 @@ enum tl_err node_on_backfill_reply(struct node *node, raft_id peer, struct bytes
             backfill->has_ended = backfill->lacking_count == TL_COUNT_OF(backfill->lacking);
         }
     }
-    if (node->backfill.awaited == reply.group) node->backfill = (struct node_backfill){0};
+    if (node->backfill.awaited == reply.group) node->backfill = (struct node_backfill){};
     return TL_OK;
 }
 
 void node_group_restart_backfill(struct node_group *group)
 {
-    group->backfill = (struct group_backfill){.has_ended = false};
+    group->backfill = (struct group_backfill){};
     if (group->node->backfill.awaited == 0) group->node->backfill.check_ns = 0;
 }

@@ -59,7 +59,7 @@ enum fetch_state {
     FETCH_SHARING = 8,  /* waiting for the runner of its proof */
     FETCH_ENDING = 9,   /* failed; the event loop has yet to report the error to the caller */
 };
-_Static_assert(FETCH_ENDING + 1 == NODE_FETCH_STATES_COUNT, "each state has its list");
+static_assert(FETCH_ENDING + 1 == NODE_FETCH_STATES_COUNT, "each state has its list");
 
 /* The limit on concurrent read requests from one peer. */
 #define PEER_FETCHES_MAX (NODE_REQUESTS_MAX / 4)

@@ -10,9 +10,8 @@
 /* Asks a peer for older events, if that is due. */
 void node_backfill_step(struct node *node);
 void node_backfill_link_lost(struct node *node, raft_id peer);
-TL_MUST_CHECK enum tl_err node_on_backfill(struct node *node, raft_id peer, struct bytes payload);
-TL_MUST_CHECK enum tl_err node_on_backfill_reply(struct node *node, raft_id peer,
-                                                 struct bytes payload);
+enum tl_err node_on_backfill(struct node *node, raft_id peer, struct bytes payload);
+enum tl_err node_on_backfill_reply(struct node *node, raft_id peer, struct bytes payload);
 /* Lets the replica ask for older events again, because its history is reloaded. */
 void node_group_restart_backfill(struct node_group *group);
 
@@ -28,9 +27,8 @@ void node_fetches_seek(struct node *node);
 /* Executes the read requests (fetches) that this node can serve, and fails those whose deadline has
  * passed. Called once per iteration of the event loop. */
 void node_fetches_step(struct node *node);
-TL_MUST_CHECK enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload);
-TL_MUST_CHECK enum tl_err node_on_fetch_reply(struct node *node, raft_id peer,
-                                              struct bytes payload);
+enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload);
+enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes payload);
 void node_fetches_link_lost(struct node *node, raft_id peer);
 void node_fetches_close(struct node *node);
 /* Lists the ids of the nodes that have a replica of the group, and returns their number. This
@@ -54,10 +52,9 @@ bool past_read_is_possible(const struct node_group *group, const struct node_fet
 /* Executes a step of a fetch with is_at in a view of the group, and appends the rows to `rows`.
  * *out_is_last is set if the range has no further rows. Returns TL_ERR_NOT_FOUND for an absent
  * row, and the errors of revision_scan_run(). */
-TL_MUST_CHECK enum tl_err past_read_step(struct node_group *group, struct node_fetch *fetch,
-                                         struct view_reader *reader, uint64_t limit_ns,
-                                         struct buf *rows, bool *out_is_done, bool *out_is_last,
-                                         struct tl_fault *out_fault);
+enum tl_err past_read_step(struct node_group *group, struct node_fetch *fetch,
+                           struct view_reader *reader, uint64_t limit_ns, struct buf *rows,
+                           bool *out_is_done, bool *out_is_last, struct tl_fault *out_fault);
 /* Frees the progress of a fetch with is_at. Does nothing if there is none. */
 void past_read_end(struct node_fetch *fetch);
 
@@ -97,8 +94,8 @@ void proof_end(struct node *node, struct node_fetch *fetch);
 /* Continues the proof until node_monotonic_ns() reaches limit_ns. Returns TL_ERR_BUSY if further
  * steps follow, TL_ERR_COMPACTED if the fetch may miss an event, and the errors of
  * node_group_fetch(). */
-TL_MUST_CHECK enum tl_err proof_step(struct node_group *group, struct node_fetch *fetch,
-                                     uint64_t limit_ns, struct fetch_result *out_result);
+enum tl_err proof_step(struct node_group *group, struct node_fetch *fetch, uint64_t limit_ns,
+                       struct fetch_result *out_result);
 /* Records a present row of the range. */
 void proof_note_row(struct proof *proof, struct bytes key, uint64_t revision);
 /* Returns whether the fetch's proof has found a change that the fetch would miss. */
@@ -127,17 +124,14 @@ void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetc
  * Returns TL_ERR_NOT_FOUND if there is no such row, TL_ERR_FULL if the group's LMDB table has too
  * many readers, and TL_ERR_DAMAGED if it cannot be read; that error may also stop the node. A
  * fetch with is_at may also return TL_ERR_COMPACTED. */
-TL_MUST_CHECK enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
-                                           uint64_t limit_ns, struct fetch_result *out_result,
-                                           bool *out_is_done);
+enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch, uint64_t limit_ns,
+                             struct fetch_result *out_result, bool *out_is_done);
 /* Reads the requested watch events (changes of keys) from the replica's history of recent changes,
  * which must exist. Returns the same errors as history_read(). */
-TL_MUST_CHECK enum tl_err node_group_fetch_events(struct node_group *group,
-                                                  const struct fetch *fetch,
-                                                  struct fetch_result *out_result);
+enum tl_err node_group_fetch_events(struct node_group *group, const struct fetch *fetch,
+                                    struct fetch_result *out_result);
 /* Reads one encoded row. Its lifetime and the errors are those of node_group_fetch(). */
-TL_MUST_CHECK enum tl_err node_group_get_row(struct node_group *group, struct bytes key,
-                                             struct bytes *out_row);
+enum tl_err node_group_get_row(struct node_group *group, struct bytes key, struct bytes *out_row);
 
 /* ---- watch.c ---- */
 /* Empties and returns the node's shared buffer for one batch of watch events (changes of keys). */

@@ -148,7 +148,7 @@ void proof_note_row(struct proof *proof, struct bytes key, uint64_t revision)
 
 static void note_event(struct proof *proof, const struct event *event)
 {
-    const struct bytes no_key = {0};
+    const struct bytes no_key = {};
     note(proof, event->revision, no_key, 0);
     if (event->previous.count == 0 && !event->is_previous_dropped) return;
 

@@ -34,7 +34,7 @@ void node_archives_observe(struct node *node)
         const struct schedule *schedule = &schedules->slots[slot];
         struct node_archive *archive = &node->archives.all[slot];
         if (schedule->stored.count == 0) {
-            *archive = (struct node_archive){.revision = 0};
+            *archive = (struct node_archive){};
             continue;
         }
 

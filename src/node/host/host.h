@@ -84,9 +84,9 @@ bool node_group_lags_reads(const struct node_group *group);
 /* Raises the data directory's format version to `formats`, before data in that format is stored.
  * Returns false if the node has failed, for example because this program does not support the
  * format. */
-TL_MUST_CHECK bool node_require_formats(struct node *node, uint32_t formats);
-__attribute__((format(printf, 4, 5))) void node_log(struct node *node, enum log_level level,
-                                                    const char *event, const char *format, ...);
+[[nodiscard]] bool node_require_formats(struct node *node, uint32_t formats);
+[[gnu::format(printf, 4, 5)]] void node_log(struct node *node, enum log_level level,
+                                            const char *event, const char *format, ...);
 /* Returns the group if it has a replica on this node, or else NULL. */
 struct node_group *node_find_group(const struct node *node, raft_group id);
 /* Returns the group `id` whether or not it has a replica on this node, or NULL if the cluster has

@@ -42,10 +42,8 @@ void node_peer_note_handover(const struct node *node, struct node_peer *peer);
 /* ---- transfer.c ---- */
 void node_leader_transfers_step(struct node *node);
 uint64_t node_leader_transfers_deadline(const struct node *node);
-TL_MUST_CHECK enum tl_err node_on_leader_transfer(struct node *node, raft_id peer,
-                                                  struct bytes payload);
-TL_MUST_CHECK enum tl_err node_on_leader_transfer_reply(struct node *node, raft_id peer,
-                                                        struct bytes payload);
+enum tl_err node_on_leader_transfer(struct node *node, raft_id peer, struct bytes payload);
+enum tl_err node_on_leader_transfer_reply(struct node *node, raft_id peer, struct bytes payload);
 void node_leader_transfers_close(struct node *node);
 
 #endif

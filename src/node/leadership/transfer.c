@@ -372,7 +372,7 @@ static void start(struct node *node, struct node_leader_transfer *transfer)
     transfer->request_id = 0;
     transfer->begun_ns = node->now_ns;
     transfer->retry_ns = 0;
-    transfer->report = (struct node_leader_transfer_report){.is_changed = false};
+    transfer->report = (struct node_leader_transfer_report){};
     transfer_list_push(&node->leadership.transfers, transfer);
     node->leadership.transfers_count++;
     node->requests.has_new = true;

@@ -22,7 +22,7 @@ bool node_defrag_is_slow(const struct node_group *group);
 /* ---- repair.c ---- */
 void node_repairs_step(struct node *node);
 uint64_t node_repairs_deadline(const struct node *node);
-TL_MUST_CHECK enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload);
+enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload);
 /* Forgets the progress of a repair after the table was replaced, unless that is still damaged. */
 void node_repair_reset(struct node_group *group);
 
@@ -33,9 +33,8 @@ void node_recheck_step(struct node_group *group);
 void node_recheck_done(struct node *node, enum tl_err err, const struct tl_fault *fault);
 /* Deletes the marker of a suspect table that matches its log, and in which the job has found no
  * damage. Fails if the job's result is inconclusive. */
-TL_MUST_CHECK enum tl_err node_recheck_unmark(struct node_group *group,
-                                              const struct node_snapshot_job *job,
-                                              struct tl_fault *out_fault);
+enum tl_err node_recheck_unmark(struct node_group *group, const struct node_snapshot_job *job,
+                                struct tl_fault *out_fault);
 void node_recheck_close(struct node *node);
 
 /* ---- scrub.c ---- */
@@ -43,7 +42,7 @@ void node_recheck_close(struct node *node);
 void node_scrub_report_disk(struct node *node, const struct node_snapshot_job *job);
 /* Schedules the first scrub, and verifies the small tables of a node that has recovered its groups.
  * Returns an error if the table of group 0 is damaged, or if a table cannot be read. */
-TL_MUST_CHECK enum tl_err node_scrub_open(struct node *node, struct tl_fault *out_fault);
+enum tl_err node_scrub_open(struct node *node, struct tl_fault *out_fault);
 void node_scrub_step(struct node *node);
 uint64_t node_scrub_deadline(const struct node *node);
 void node_scrub_done(struct node *node, enum tl_err err, const struct tl_fault *fault);

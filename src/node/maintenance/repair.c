@@ -73,7 +73,7 @@ static void ask(struct node_group *group)
 static struct member_set find_healthy_voters(const struct node_group *group)
 {
     struct voters voters = node_group_own_voters(group);
-    struct member_set all = voters_all(&voters), healthy = {0};
+    struct member_set all = voters_all(&voters), healthy = {};
     MEMBER_SET_FOR_EACH (i, all) {
         if (node_group_is_healthy_at(group, &group->node->peers[i])) member_set_add(&healthy, i);
     }

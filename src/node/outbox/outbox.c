@@ -55,7 +55,7 @@ static void write_changes(struct node *node)
     for (const struct outbox_entry *entry = outbox->op.added; entry != NULL; entry = entry->next) {
         outbox->op.added_count++;
     }
-    outbox->change = (struct outbox_op){.removed = 0};
+    outbox->change = (struct outbox_op){};
     outbox->has_change = false;
     outbox->is_writing = true;
     node_issue_op(node, &(struct log_op){.outbox = &outbox->op});

@@ -5,7 +5,7 @@
 
 #include "../fetch/fetch.h"
 
-TL_MUST_CHECK enum tl_err node_outbox_open(struct node *node, struct tl_fault *out_fault);
+enum tl_err node_outbox_open(struct node *node, struct tl_fault *out_fault);
 /* Acknowledges the writes accepted without a quorum that are now on disk, and sends the next such
  * write to its leader. Called once per iteration of the event loop. */
 void node_outbox_step(struct node *node);

@@ -28,7 +28,7 @@ void node_commit_times_add(struct node *node, uint64_t spent_us)
 
 uint32_t node_commit_times_median_us(const struct node *node)
 {
-    uint32_t sorted[COMMIT_SAMPLES_COUNT] = {0};
+    uint32_t sorted[COMMIT_SAMPLES_COUNT] = {};
     uint32_t count = 0;
     for (; count < COMMIT_SAMPLES_COUNT; count++) {
         const struct commit_sample *sample = &node->health.samples[count];

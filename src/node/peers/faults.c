@@ -85,7 +85,7 @@ enum member_fault node_peer_fault(const struct node *node, const struct node_pee
 /* Returns the members whose wanted replica of the tablet lags behind a leader with a quorum. */
 static struct member_set find_lagging(struct node *node, raft_group tablet)
 {
-    struct member_set lagging = {0};
+    struct member_set lagging = {};
     struct report_group report;
     if (!node_tablet_report(node, tablet, &report) || report.can_lose < 0) return lagging;
     for (uint32_t i = 0; i < report.voters_count + report.learners_count; i++) {
@@ -108,7 +108,7 @@ struct lag_reports {
 /* Returns the leaders that report the member as lagging. */
 static struct member_set find_reporters(const struct lag_reports *reports, uint32_t member)
 {
-    struct member_set reporters = {0};
+    struct member_set reporters = {};
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         if (member_set_has(reports->lagging[i], member))
             member_set_add(&reporters, reports->leaders[i]);
@@ -143,8 +143,8 @@ static bool is_at_fault(const struct node *node, const struct lag_reports *repor
  * snapshots at a time, so waiting for a leader that is sending to others counts as progress. */
 static struct member_set find_stalled(struct node *node)
 {
-    struct lag_reports reports = {0};
-    struct member_set sending = {0};
+    struct lag_reports reports = {};
+    struct member_set sending = {};
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         const struct node_peer *leader =
             node_find_peer(node, node_find_route(node, i + 1)->leader.id);
@@ -157,11 +157,10 @@ static struct member_set find_stalled(struct node *node)
     }
 
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        if (member_set_has(sending, reports.leaders[i]))
-            reports.lagging[i] = (struct member_set){0};
+        if (member_set_has(sending, reports.leaders[i])) reports.lagging[i] = (struct member_set){};
     }
 
-    struct member_set stalled = {0};
+    struct member_set stalled = {};
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         MEMBER_SET_FOR_EACH (at, reports.lagging[i]) {
             if (is_at_fault(node, &reports, at, reports.leaders[i])) member_set_add(&stalled, at);
@@ -202,7 +201,7 @@ static void track(const struct node *node, bool holds, uint64_t *since_ns)
 
 void node_faults_observe(struct node *node)
 {
-    struct member_set stalled = node_is_sharded(node) ? find_stalled(node) : (struct member_set){0};
+    struct member_set stalled = node_is_sharded(node) ? find_stalled(node) : (struct member_set){};
     for (uint32_t i = 0; i < node->peers_count; i++) {
         struct node_peer *peer = &node->peers[i];
         struct peer_observation *seen = &peer->observation;

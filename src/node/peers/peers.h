@@ -50,11 +50,11 @@ void node_group_end_divergence(struct node_group *group);
 void node_digests_forget(struct node *node, raft_id peer, uint64_t groups);
 /* Reads at startup whether an earlier run found that this node's state differs from the other
  * replicas'. If so, the node again serves no requests. */
-TL_MUST_CHECK enum tl_err node_recover_diverged(struct node *node, struct tl_fault *out_fault);
+enum tl_err node_recover_diverged(struct node *node, struct tl_fault *out_fault);
 /* Records a hash of the group's applied state, and compares it with the peers' hashes. If a quorum
  * disagrees, sets node.digests.is_diverged; the caller must then fail the waiting requests. */
 void node_group_record_digest(struct node_group *group);
-TL_MUST_CHECK enum tl_err node_on_digests(struct node *node, raft_id peer, struct bytes payload);
+enum tl_err node_on_digests(struct node *node, raft_id peer, struct bytes payload);
 /* Schedules all hashes of the applied state to be sent again to a peer that has reconnected,
  * because some may have been lost. */
 void node_digests_peer_up(struct node *node, raft_id peer);
@@ -86,8 +86,8 @@ void node_stamp_records(const struct node *node, struct buf *entry, const struct
  * The peer is refused if it has acknowledged more before, because its disk has then lost data. If
  * the message is such a refusal of this node, sets *out_is_refused, and the caller stops the node.
  */
-TL_MUST_CHECK enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer,
-                                             struct bytes payload, bool *out_is_refused);
+enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer, struct bytes payload,
+                               bool *out_is_refused);
 
 /* ---- faults.c ---- */
 /* Fills in the health of this node's next report. */
@@ -181,8 +181,7 @@ uint32_t node_tablet_count_filling(const struct node *node, raft_group tablet);
 /* Sets the read and write rates in *status to the sums over all members for that tablet (data
  * group). */
 void node_tablet_sum_rates(const struct node *node, struct node_tablet_status *status);
-TL_MUST_CHECK enum tl_err node_on_report(struct node *node, struct node_peer *peer,
-                                         struct bytes payload);
+enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct bytes payload);
 /* Records that a frame from the peer has arrived. */
 void node_peer_hear(struct node *node, struct node_peer *peer);
 bool node_peer_is_up(const struct node *node, const struct node_peer *peer);

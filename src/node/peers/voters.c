@@ -34,7 +34,7 @@ static bool is_led_elsewhere(const struct node_group *group)
 struct voters node_group_own_voters(const struct node_group *group)
 {
     struct node *node = group->node;
-    struct voters own = {0};
+    struct voters own = {};
     const struct raft_conf *conf = group->raft != NULL ? raft_newest_conf(group->raft) : NULL;
     if (conf != NULL) {
         add_voters(&own, 0, node, conf->voters, conf->voters_count);
@@ -50,7 +50,7 @@ struct voters node_group_voters(const struct node_group *group)
     if (!is_led_elsewhere(group)) return own;
 
     struct voters listed = {.is_unknown = true};
-    struct voters wanted = {0};
+    struct voters wanted = {};
     uint64_t own_left = 0;
     const struct tablet *tablet = &node->placement->tablets[group->id - 1];
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
@@ -64,7 +64,7 @@ struct voters node_group_voters(const struct node_group *group)
     /* A report names all voters only between two changes. An old report remains true if the
      * placement asks for no change. */
     struct report_group report;
-    struct voters reported = {0};
+    struct voters reported = {};
     bool is_fresh = node_tablet_report(node, group->id, &report);
     add_voters(&reported, 0, node, report.replicas, report.voters_count);
     if (report.voters_count > 0 && !report.is_joint &&
@@ -133,7 +133,7 @@ struct quorum node_group_judge(const struct node_group *group, const uint8_t *zo
     if (status != NULL) raft_get_status(group->raft, &own);
 
     /* Another node that leads with a quorum knows more than this node's connections show. */
-    struct report_group report = {0};
+    struct report_group report = {};
     const struct node_peer *reporter = node_find_peer(node, group->report.from);
     bool is_reported = is_led_elsewhere(group) && node_tablet_report(node, group->id, &report) &&
                        report.can_lose >= 0 && reporter != NULL && reporter->is_up[PEER_CLASS_RAFT];
@@ -141,7 +141,7 @@ struct quorum node_group_judge(const struct node_group *group, const uint8_t *zo
     bool is_led = is_reported || (!leads && node_group_reaches_leader(group));
 
     struct voters voters = node_group_voters(group);
-    struct member_set all = voters_all(&voters), up = {0}, able = {0};
+    struct member_set all = voters_all(&voters), up = {}, able = {};
     MEMBER_SET_FOR_EACH (member, all) {
         const struct node_peer *peer = &node->peers[member];
         enum contact contact = is_reported ? CONTACT_CAUGHT_UP : find_contact(group, status, peer);
@@ -173,7 +173,7 @@ bool node_group_hears_voters(const struct node_group *group)
     struct voters voters = node_group_voters(group);
     voters.is_unknown = false;
 
-    struct member_set all = voters_all(&voters), heard = {0};
+    struct member_set all = voters_all(&voters), heard = {};
     MEMBER_SET_FOR_EACH (member, all) {
         const struct node_peer *peer = &node->peers[member];
         bool is_heard = peer->is_up[PEER_CLASS_RAFT] &&

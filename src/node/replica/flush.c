@@ -227,7 +227,7 @@ struct flush_point *node_group_want_flush_at(struct node_group *group, uint64_t 
 
 void flush_point_free(struct flush_point *point)
 {
-    if (point != NULL) *point = (struct flush_point){.checkpoint = 0};
+    if (point != NULL) *point = (struct flush_point){};
 }
 
 void node_group_released(struct node_group *group, uint64_t checkpoint)
@@ -339,7 +339,7 @@ void node_group_reset_flush(struct node_group *group)
     flush->kept_bytes = 0;
     flush->costs.has_reached_small = false;
     memset(flush->frozen_order, 0, sizeof flush->frozen_order);
-    group->throttle = (struct group_throttle){.rate = 0};
+    group->throttle = (struct group_throttle){};
     node_group_set_stalled(group, false);
 }
 

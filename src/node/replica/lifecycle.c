@@ -161,7 +161,7 @@ static enum tl_err find_conf(const struct node_group *group, const struct log_gr
                              struct raft_conf *out_conf, struct tl_fault *out_fault)
 {
     TL_ASSERT(index >= group->state.group.index);
-    struct raft_conf conf = {.voters_count = 0};
+    struct raft_conf conf = {};
     enum tl_err err = TL_OK;
     if (group->apply.conf != NULL) err = conf_payload_decode(buf_bytes(group->apply.conf), &conf);
     bool is_newest = group->apply.conf != NULL && info->conf != NULL &&
@@ -455,7 +455,7 @@ enum tl_err node_group_create(struct node_group *group, uint64_t joined, uint64_
     identify(group, joined, table_number);
     /* A new replica's Raft configuration has no voters, so that the replica cannot start an
      * election. */
-    const struct raft_conf conf = {.voters_count = 0};
+    const struct raft_conf conf = {};
     group->storage.table = table;
     text_format(group->storage.table_dir, sizeof group->storage.table_dir, "%s", table_dir(table));
     enum tl_err err = open_state(group, out_fault);
@@ -602,7 +602,7 @@ struct table *node_group_vacate(struct node_group *group)
 
 void node_groups_arrange(struct node *node)
 {
-    struct node_group *all[NODE_GROUPS_MAX] = {NULL}; /* indexed by group number */
+    struct node_group *all[NODE_GROUPS_MAX] = {}; /* indexed by group number */
     for (uint32_t i = 0; i < node->routes_count; i++) all[node->groups[i]->id] = node->groups[i];
     node->groups_count = 0;
     for (uint32_t i = 0; i < node->routes_count; i++) {

@@ -117,20 +117,16 @@ void node_group_load_history(struct node_group *group, enum env_key_kind kind);
 /* Tells the histories the time, and lets them free memory. */
 void node_histories_step(struct node *node);
 /* Loads the Raft configuration at the table's applied index into apply.conf. */
-TL_MUST_CHECK enum tl_err node_group_load_conf(struct node_group *group,
-                                               struct tl_fault *out_fault);
+enum tl_err node_group_load_conf(struct node_group *group, struct tl_fault *out_fault);
 /* Opens the replica of the group whose log `info` describes: its table, memtables and Raft core.
  * This function blocks, because it reads the log. */
-TL_MUST_CHECK enum tl_err node_group_open(struct node *node, raft_group id,
-                                          const struct log_group_info *info,
-                                          struct node_group **out_group,
-                                          struct tl_fault *out_fault);
+enum tl_err node_group_open(struct node *node, raft_group id, const struct log_group_info *info,
+                            struct node_group **out_group, struct tl_fault *out_fault);
 /* Creates an empty replica of a group that has none on this node. The log must exist, and the group
  * takes ownership of the new, empty `table`. The replica has no Raft configuration, so it neither
  * votes nor campaigns until a leader has sent one. */
-TL_MUST_CHECK enum tl_err node_group_create(struct node_group *group, uint64_t joined,
-                                            uint64_t table_number, struct table *table,
-                                            struct tl_fault *out_fault);
+enum tl_err node_group_create(struct node_group *group, uint64_t joined, uint64_t table_number,
+                              struct table *table, struct tl_fault *out_fault);
 /* Closes and frees the group's replica. `group` may be NULL. */
 void node_group_close(struct node_group *group);
 /* Closes the group's local replica and returns its table, which the caller then owns. No job for
@@ -144,17 +140,16 @@ void node_groups_arrange(struct node *node);
 void node_groups_opened(struct node *node, uint32_t count);
 /* Reads one entry from the log; the caller owns the entry. This function blocks, so it is used only
  * during startup. */
-TL_MUST_CHECK enum tl_err node_group_read_entry(struct node *node, raft_group group,
-                                                raft_index index, struct buf **out_entry,
-                                                struct tl_fault *out_fault);
+enum tl_err node_group_read_entry(struct node *node, raft_group group, raft_index index,
+                                  struct buf **out_entry, struct tl_fault *out_fault);
 /* Records the directory and the number of the table that is about to replace the present one. */
 void node_group_name_table(struct node_group *group, const char *dir, uint64_t number);
 /* Makes the replica continue from the state of `table`, which it takes over, and discards its
  * memtables. No flush of the group may be running. Returns false if the node has failed. */
-TL_MUST_CHECK bool node_group_replace_table(struct node_group *group, struct table *table);
+[[nodiscard]] bool node_group_replace_table(struct node_group *group, struct table *table);
 /* Ends a flush that has built `table`, which the replica takes over. Returns false if the node has
  * failed. */
-TL_MUST_CHECK bool node_group_use_rebuilt(struct node_group *group, struct table *table,
+[[nodiscard]] bool node_group_use_rebuilt(struct node_group *group, struct table *table,
                                           uint64_t began_ns);
 void node_group_set_conf(struct node_group *group, struct bytes conf);
 void node_group_mute(struct node_group *group);

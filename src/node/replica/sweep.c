@@ -58,7 +58,7 @@ struct sweep node_group_plan_sweep(struct node_group *group)
     struct node_flush *flush = &node->flush;
     flush->sweeps_log = false;
     group->flush.kept_bytes = 0;
-    if (!flush->sweeping.is_on) return (struct sweep){.kept_bytes = 0};
+    if (!flush->sweeping.is_on) return (struct sweep){};
 
     /* The tables take only a part of the spare space, so the rest is enough for the log. */
     const struct node_space *space = node_space_now(node);

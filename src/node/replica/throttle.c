@@ -24,7 +24,7 @@
 static struct memtable_load active_load(const struct node_group *group)
 {
     uint64_t count = group->state.group.index - memtable_first(views_active(group->storage.views));
-    if (count == 0) return (struct memtable_load){0};
+    if (count == 0) return (struct memtable_load){};
     return (struct memtable_load){
         .cost = node_write_cost(count, group->flush.memtable_entries_bytes),
         .size = node_group_memtable_fill(group) * group->flush.memtable_permille / 1000,

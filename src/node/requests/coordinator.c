@@ -410,7 +410,7 @@ static struct verdict make_verdict(struct coordinator *coordinator, enum txn_bra
 
     uint16_t positions[TXN_COMPOUND_LIST_MAX];
     uint32_t positions_count = 0;
-    uint32_t counts[TABLETS_COUNT] = {0};
+    uint32_t counts[TABLETS_COUNT] = {};
     uint32_t last = 0; /* the position of the participants' last operation */
     for (uint32_t i = 0; i < coordinator->txn->ops_count[branch]; i++) {
         uint32_t owner = coordinator->owners[branch][i];
@@ -497,7 +497,7 @@ static void send_resolve(struct coordinator *coordinator)
 {
     coordinator->stage = STAGE_RESOLVING;
     send_step(home_of(coordinator), (struct command){.type = COMMAND_RESOLVE},
-              (struct attempt_step){.home = 0});
+              (struct attempt_step){});
 }
 
 /* The home's results are lost with the reply to the DECIDE. With an idempotency key, the next

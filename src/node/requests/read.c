@@ -155,7 +155,7 @@ static void note_catching_up(struct node_group *group)
 
 void node_reads_record_stop(const struct node *node)
 {
-    raft_index indexes[NODE_GROUPS_MAX] = {0};
+    raft_index indexes[NODE_GROUPS_MAX] = {};
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         raft_index served = TL_MAX(group->flush.stop_index, group->reads.fetched_index);

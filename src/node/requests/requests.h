@@ -9,7 +9,7 @@
 
 /* ---- coordinator.c ---- */
 /* These functions implement node_write() and node_write_cancel() for NODE_ACROSS_TABLETS. */
-TL_MUST_CHECK enum tl_err node_coordinate(struct node *node, struct node_write *request);
+enum tl_err node_coordinate(struct node *node, struct node_write *request);
 void node_coordinator_cancel(struct node_write *request);
 /* Starts to end the attempt of an intent or a commit record in the tablet. */
 void node_recover_attempt(struct node *node, raft_group tablet, const struct attempt_item *item);
@@ -57,10 +57,8 @@ void node_group_sweep(struct node_group *group);
 uint64_t node_group_sweep_deadline(const struct node_group *group);
 
 /* ---- forward.c ---- */
-TL_MUST_CHECK enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay,
-                                          struct bytes payload);
-TL_MUST_CHECK enum tl_err node_on_forward_reply(struct node *node, raft_id peer,
-                                                struct bytes payload);
+enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay, struct bytes payload);
+enum tl_err node_on_forward_reply(struct node *node, raft_id peer, struct bytes payload);
 void node_forwards_close(struct node *node);
 /* Returns the number of the next write or read that is sent to a peer. */
 static inline uint64_t node_next_sequence(struct node *node)
@@ -85,7 +83,7 @@ void node_check_damage(struct node *node);
 /* ---- log_damage.c ---- */
 /* Handles a failed check of the group's log. Returns true if the fault names an entry that this
  * replica does not need, which is then deleted. Otherwise the caller must stop the node. */
-TL_MUST_CHECK bool node_group_absorb_log_damage(struct node_group *group,
+[[nodiscard]] bool node_group_absorb_log_damage(struct node_group *group,
                                                 const struct tl_fault *fault);
 /* Takes the next step towards deleting a damaged entry. Called before a turn starts a flush. */
 void node_group_drop_log_damage(struct node_group *group);
@@ -131,7 +129,7 @@ bool node_is_newest_here(const struct node *node, uint64_t seen_us);
 /* Accepts a waiting write without a quorum: sets its result and adds it to the outbox, the on-disk
  * queue of writes to be replicated later. Returns false if the outbox or the disk is full, or if
  * the key's row cannot be read. */
-TL_MUST_CHECK bool node_group_keep_write(struct node_group *group, struct node_write *write);
+[[nodiscard]] bool node_group_keep_write(struct node_group *group, struct node_write *write);
 /* Returns true if the write must wait because earlier writes of its key, accepted without a quorum,
  * have not been replicated yet. */
 bool node_write_is_held(const struct node *node, const struct node_write *write);
@@ -156,7 +154,7 @@ void node_group_charge_write(struct node_group *group, const struct node_write *
 bool node_has_spare_places(const struct node *node, raft_group group, uint16_t tenant);
 /* Returns TL_OK if the node accepts requests now, and otherwise TL_ERR_STOPPING, TL_ERR_STARTING,
  * TL_ERR_DIVERGED or TL_ERR_OTHER_CLUSTER. */
-TL_MUST_CHECK enum tl_err node_admit_request(const struct node *node);
+enum tl_err node_admit_request(const struct node *node);
 /* Counts a new waiting request and the bytes of its log entry. Returns false if that would exceed
  * the limits on waiting requests. */
 bool node_begin_request(struct node *node, raft_group group, uint16_t tenant, size_t bytes);
@@ -211,7 +209,7 @@ void node_group_refuse_writes(struct node_group *group);
 void node_group_lose_writes(struct node_group *group);
 /* Queues a write from a client, a peer or this node. Returns an error if the node does not accept
  * requests now, or if too many requests are waiting. */
-TL_MUST_CHECK enum tl_err node_write_submit(struct node *node, struct node_write *write);
+enum tl_err node_write_submit(struct node *node, struct node_write *write);
 /* Completes the write by calling its on_done callback, which may free the write. */
 void node_write_finish(struct node *node, struct node_write *write, enum tl_err err,
                        const struct kv_result *result);

@@ -170,7 +170,7 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     const struct command command = node_write_command(write);
     TL_ASSERT(command.type == COMMAND_PUT || command.type == COMMAND_DELETE);
 
-    struct row_header row = {.revision = 0};
+    struct row_header row = {};
     bool is_found = find_row(group, command.key, &row);
     if (node->is_failed || node_group_is_damaged(group)) return false;
     const struct outbox_entry *newest =

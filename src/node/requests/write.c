@@ -55,7 +55,7 @@ enum write_state {
 /* The size limit of an entry in a reserved place, where its bytes are not counted. */
 #define RESERVED_BYTES_MAX 8192u
 
-_Static_assert(NODE_SLOTS_MAX <= UINT16_MAX + 1u, "slots are numbered in 16 bits");
+static_assert(NODE_SLOTS_MAX <= UINT16_MAX + 1u, "slots are numbered in 16 bits");
 
 /* ---- lists ---- */
 
@@ -813,7 +813,7 @@ void node_group_push_writes(struct node_group *group)
     /* A leader with a damaged table proposes nothing, and transfers its leadership if possible. */
     if (is_leader && node_group_is_damaged(group)) return;
 
-    struct proposing proposing = {.time_us = 0};
+    struct proposing proposing = {};
     if (is_leader) {
         proposing.time_us = node_clock_us(node);
         proposing.lacks_space = node_group_space(group, SPACE_NEED_LARGE) != TL_OK;

@@ -80,7 +80,7 @@ uint64_t flush_sizing_choose(struct flush_sizing *sizing, uint64_t rate, uint64_
     if (utilization >= limit) {
         sizing->is_large = true;
     } else if (sizing->is_large && utilization < limit / SHRINK_SHARE) {
-        *sizing = (struct flush_sizing){.is_large = false};
+        *sizing = (struct flush_sizing){};
     }
     return utilization;
 }

@@ -15,7 +15,6 @@
 #ifndef TL_NODE_FLUSH_COSTS_H
 #define TL_NODE_FLUSH_COSTS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* The measurements of one replica. They begin as a zeroed struct. */

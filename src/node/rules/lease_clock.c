@@ -4,7 +4,7 @@
 
 #include "trilith/wire/lease.h"
 
-_Static_assert(LEASE_TIME_LIMIT <= UINT64_MAX / 1000, "every stamp fits in nanoseconds");
+static_assert(LEASE_TIME_LIMIT <= UINT64_MAX / 1000, "every stamp fits in nanoseconds");
 
 void lease_clock_set(struct lease_clock *clock, uint64_t time_us, uint64_t now_ns)
 {

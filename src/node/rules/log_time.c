@@ -2,6 +2,8 @@
 
 #include "log_time.h"
 
+#include <stdckdint.h>
+
 #include "trilith/base/assert.h"
 
 #define NS_PER_US 1000u
@@ -17,7 +19,8 @@
  * value. */
 static uint64_t add(uint64_t time_us, uint64_t span_us)
 {
-    return time_us > UINT64_MAX - span_us ? UINT64_MAX : time_us + span_us;
+    uint64_t sum_us;
+    return ckd_add(&sum_us, time_us, span_us) ? UINT64_MAX : sum_us;
 }
 
 static uint64_t slowest(uint64_t elapsed_us)
@@ -60,7 +63,8 @@ uint64_t log_time_wait_ns(const struct log_time *time, uint64_t time_us)
      * missing_us. The factor used here, 1/2 + 1/64, is slightly larger; the extra microsecond
      * compensates for rounding down. */
     uint64_t elapsed_us = missing_us / 2 + missing_us / (2 * FASTER_SHARE) + 1;
-    return elapsed_us > UINT64_MAX / NS_PER_US ? UINT64_MAX : elapsed_us * NS_PER_US;
+    uint64_t elapsed_ns;
+    return ckd_mul(&elapsed_ns, elapsed_us, NS_PER_US) ? UINT64_MAX : elapsed_ns;
 }
 
 uint64_t log_time_seconds_until(uint64_t span_us)

@@ -37,7 +37,7 @@ void send_rate_begin(struct send_rate *rate, uint64_t min, uint64_t now_ns)
     bool is_known = rate->bytes_per_s > 0 && now_ns < rate->adjusted_ns + SEND_RATE_KEEP_NS;
     if (!is_known) {
         rate->bytes_per_s = SEND_RATE_FIRST;
-        rate->recent = (struct commit_times){0};
+        rate->recent = (struct commit_times){};
     }
     rate->min = TL_MIN(TL_MAX(min, SEND_RATE_MIN), SEND_RATE_MAX);
     rate->bytes_per_s = TL_MAX(rate->bytes_per_s, rate->min);
@@ -70,7 +70,7 @@ void send_rate_adjust(struct send_rate *rate, uint64_t now_ns)
         next = TL_MIN(next, TL_MAX(fitting, present / 2));
     }
     rate->bytes_per_s = TL_MAX(next, rate->min);
-    rate->recent = (struct commit_times){0};
+    rate->recent = (struct commit_times){};
     rate->adjusted_ns = now_ns;
     send_rate_check(rate);
 }

@@ -12,7 +12,6 @@
 #ifndef TL_SEND_RATE_H
 #define TL_SEND_RATE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define SEND_RATE_FIRST (16u * 1024u * 1024u) /* the initial rate, in bytes per second */

@@ -6,7 +6,6 @@
 #ifndef TL_NODE_WAKE_H
 #define TL_NODE_WAKE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 typedef bool wake_flag;      /* requested by `= true` or `|=` */

@@ -381,7 +381,7 @@ enum tl_err node_backup_register(struct node *node, raft_group tablet, uint64_t 
     }
     enum tl_err err = admit(node, tablet, checkpoint, &backup);
     if (err != TL_OK) return err;
-    backup->read = (struct node_read){.deadline_ns = 0};
+    backup->read = (struct node_read){};
     backup->point = node_group_want_flush_at(node_find_group(node, tablet), checkpoint);
     *out_id = open_backup(node, backup, tablet, checkpoint);
     return TL_OK;

@@ -130,7 +130,7 @@ bool node_install_table(struct node_group *group, struct table *table, bool is_s
 {
     node_group_set_stand_in(group, is_stand_in);
     group->snapshot.closing = is_stand_in ? group->storage.table : NULL;
-    group->rebuild = (struct group_rebuild){.is_needed = false};
+    group->rebuild = (struct group_rebuild){};
     return node_group_replace_table(group, table);
 }
 

@@ -95,7 +95,7 @@ static uint64_t pinned_entries_bytes(struct node *node, const struct running_job
 /* Returns the space that all jobs pin. A file counts once, however many jobs pin it. */
 static uint64_t total_pinned_bytes(struct node *node, const struct running *running)
 {
-    uint64_t pages_bytes[NODE_GROUPS_MAX] = {0};
+    uint64_t pages_bytes[NODE_GROUPS_MAX] = {};
     uint64_t bytes = 0;
     for (uint32_t i = 0; i < running->count; i++) {
         const struct running_job *one = &running->jobs[i];

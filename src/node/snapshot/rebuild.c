@@ -153,7 +153,7 @@ void node_rebuild_switched(struct node *node)
     CRASH_POINT("rebuild-after-switch");
 
     node_group_name_table(group, job->dir, job->table_name.number);
-    group->rebuild = (struct group_rebuild){.is_needed = false};
+    group->rebuild = (struct group_rebuild){};
     /* Damage that was found during the switch may have been copied. */
     node_group_copy_marker(group);
 

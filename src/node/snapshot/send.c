@@ -162,7 +162,7 @@ static void clear_attempts(struct node *node, raft_group group, raft_id id)
 {
     TL_ASSERT(group < NODE_GROUPS_MAX);
     struct node_peer *peer = peer_of(node, id);
-    if (peer != NULL) peer->snapshots[group] = (struct snapshot_attempts){0};
+    if (peer != NULL) peer->snapshots[group] = (struct snapshot_attempts){};
 }
 
 static void end(struct node *node, struct node_sending *sending, enum send_outcome outcome,

@@ -107,7 +107,7 @@ void node_copy_end(struct node *node, const char *reason);
 /* Keeps snapshot.defrag_ns set for as long as most of the table's file is free. */
 void node_copy_schedule(struct node_group *group, bool is_sparse);
 /* Begins a defragmentation. Returns TL_ERR_BUSY or TL_ERR_NO_SPACE if that is impossible now. */
-TL_MUST_CHECK enum tl_err node_copy_begin(struct node_group *group);
+enum tl_err node_copy_begin(struct node_group *group);
 
 /* ---- delegate.c ---- */
 void node_repair_send(struct node *node, raft_id peer, const struct repair_request *request);
@@ -141,7 +141,7 @@ bool node_snapshot_continue(struct node *node, struct node_snapshot_job *job, en
 /* Prepares a job that reads the group's table, to create a snapshot or a compact copy. The caller
  * sets job->is_spooled, which selects writing to a temporary file. Returns false if the table
  * already has the maximum number of readers. */
-TL_MUST_CHECK bool node_snapshot_prepare_cut(const struct node_group *group,
+[[nodiscard]] bool node_snapshot_prepare_cut(const struct node_group *group,
                                              struct node_snapshot_job *job);
 /* Prepares a job that builds the table which will replace the group's present table. */
 void node_snapshot_prepare_table(const struct node_group *group, struct node_snapshot_job *job);
@@ -180,8 +180,7 @@ void node_rebuild_switched(struct node *node);
 void node_rebuild_demand(struct node_group *group);
 
 /* ---- receive.c ---- */
-TL_MUST_CHECK enum tl_err node_receive_on_chunk(struct node *node, raft_id peer,
-                                                struct bytes payload);
+enum tl_err node_receive_on_chunk(struct node *node, raft_id peer, struct bytes payload);
 /* Returns the incoming snapshot transfer that will replace the group's table, or NULL. */
 struct node_receiving *node_receive_find(struct node *node, raft_group group);
 /* Reserves and initializes one of the node's slots for incoming snapshots; the caller sets the
@@ -213,7 +212,7 @@ void node_send_step(struct node *node);
 uint64_t node_send_deadline(const struct node *node);
 void node_send_done(struct node *node, struct node_sending *sending, enum tl_err err,
                     const struct tl_fault *fault);
-TL_MUST_CHECK enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes payload);
+enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes payload);
 /* Accepts a damaged replica's request for a snapshot. Returns false if this replica cannot send the
  * snapshot now. */
 bool node_send_accept_repair(struct node_group *group, const struct repair_request *request);

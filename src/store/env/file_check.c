@@ -390,7 +390,7 @@ enum tl_err file_check_rewrite(struct file_check *check, struct file_check_resul
     /* The caller's transaction keeps LMDB from reusing these pages. A page that no longer differs
      * proves nothing, because its intact copy may have been evicted. */
     uint64_t end = TL_MIN(check->compared_bytes / check->page_bytes, check->outer.tree.pages_count);
-    struct writeout writeout = {0};
+    struct writeout writeout = {};
     int error = 0;
     for (uint64_t number = 0; number < end && error == 0; number++) {
         if (!needs_rewrite(check, number)) continue;

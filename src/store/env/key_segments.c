@@ -11,13 +11,13 @@
 #define LMDB_KEY_BYTES_MAX 511u
 #define LEAF_AT_KEY_BYTES 8u
 
-_Static_assert(STORED_KEY_BYTES_MAX <= LMDB_KEY_BYTES_MAX, "LMDB accepts every stored key");
-_Static_assert(SEGMENT_PREFIX_BYTES == 1 + SHA256_BYTES, "a prefix is a kind and a hash");
-_Static_assert(ENV_KEY_BYTES_MAX - KEY_BYTES_MAX + SHORT_KEY_BYTES_MAX <= SEGMENT_FIRST_BYTES,
-               "the items of a short key are not divided");
-_Static_assert(ENV_KEY_BYTES_MAX <= SEGMENT_FIRST_BYTES + (SEGMENTS_MAX - 1) * SEGMENT_LATER_BYTES,
-               "the segments hold every env key");
-_Static_assert(ENV_KEY_SEGMENT < ENV_KEY_META, "all children precede all other items");
+static_assert(STORED_KEY_BYTES_MAX <= LMDB_KEY_BYTES_MAX, "LMDB accepts every stored key");
+static_assert(SEGMENT_PREFIX_BYTES == 1 + SHA256_BYTES, "a prefix is a kind and a hash");
+static_assert(ENV_KEY_BYTES_MAX - KEY_BYTES_MAX + SHORT_KEY_BYTES_MAX <= SEGMENT_FIRST_BYTES,
+              "the items of a short key are not divided");
+static_assert(ENV_KEY_BYTES_MAX <= SEGMENT_FIRST_BYTES + (SEGMENTS_MAX - 1) * SEGMENT_LATER_BYTES,
+              "the segments hold every env key");
+static_assert(ENV_KEY_SEGMENT < ENV_KEY_META, "all children precede all other items");
 
 struct bytes key_segments_init(struct key_segments *segments, struct bytes env_key)
 {

@@ -71,7 +71,7 @@ struct bytes stub_encode(struct bytes stub, uint8_t out_value[STUB_VALUE_BYTES])
 struct buf *leaf_item_encode(struct bytes stored_key, struct bytes env_key, struct bytes value);
 /* Finds the env key and the value in the stored value of a leaf item, without checking their
  * checksums. Accepts untrusted bytes, and returns false if they are malformed. */
-TL_MUST_CHECK bool leaf_item_decode(struct bytes stored_value, struct bytes *out_env_key,
+[[nodiscard]] bool leaf_item_decode(struct bytes stored_value, struct bytes *out_env_key,
                                     struct bytes *out_value);
 
 #endif

@@ -28,7 +28,7 @@ static const enum table_marker causes[] = {TABLE_MARKER_UNKNOWN, TABLE_MARKER_CO
 
 static _Atomic(const struct lmdb_map *) watched[WATCHED_MAX];
 /* the environment that this thread is accessing, or NULL */
-static _Thread_local const struct lmdb_map *current;
+static thread_local const struct lmdb_map *current;
 static const char *store_dir;
 static void (*assertion_handler)(const char *dir, const char *text);
 /* The lines of the data directory's marker file. A crash reads one copy while the other changes. */

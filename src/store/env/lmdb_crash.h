@@ -22,7 +22,7 @@ struct lmdb_map {
 
 /* Sets `begin` and `bytes`. The transaction is read-only, its unnamed database is not empty, and no
  * commit runs. Returns LMDB's code. */
-TL_MUST_CHECK int lmdb_map_locate(struct lmdb_map *map, MDB_txn *txn, size_t page_bytes);
+[[nodiscard]] int lmdb_map_locate(struct lmdb_map *map, MDB_txn *txn, size_t page_bytes);
 
 /* These functions register and unregister a map, so that a crash at one of its addresses is
  * attributed to its environment. The map is borrowed while it is registered. */

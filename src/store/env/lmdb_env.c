@@ -16,7 +16,7 @@
 #define META_VERSION 1u
 #define MAP_UNIT_BYTES 65536u /* a multiple of the page size of any machine */
 
-_Static_assert(sizeof(size_t) == 8, "the layout of LMDB's metas is that of a 64-bit machine");
+static_assert(sizeof(size_t) == 8, "the layout of LMDB's metas is that of a 64-bit machine");
 
 enum tl_err lmdb_env_error(int rc)
 {
@@ -141,7 +141,7 @@ static void init_meta(uint8_t *page, uint64_t number)
 
 int lmdb_env_create_file(const char *path, mode_t mode)
 {
-    uint8_t pages[META_PAGES_COUNT][LMDB_ENV_PAGE_BYTES] = {{0}};
+    uint8_t pages[META_PAGES_COUNT][LMDB_ENV_PAGE_BYTES] = {};
     for (uint64_t i = 0; i < META_PAGES_COUNT; i++) init_meta(pages[i], i);
 
     int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode);

@@ -40,14 +40,14 @@ size_t lmdb_env_map_bytes(const char *dir, size_t map_bytes, size_t headroom_byt
  * the size of the machine's memory pages, but it keeps the page size of an existing file. `path`
  * must not exist. The file becomes durable with the first flush of the env. Returns 0 or an errno;
  * an error may leave an incomplete file. */
-TL_MUST_CHECK int lmdb_env_create_file(const char *path, mode_t mode);
+[[nodiscard]] int lmdb_env_create_file(const char *path, mode_t mode);
 
 /* Writes "dir/name" to out_path. Returns TL_ERR_DENIED if the result does not fit. */
-TL_MUST_CHECK enum tl_err lmdb_env_path(const char *dir, const char *name, char *out_path,
-                                        size_t path_bytes, struct tl_fault *fault);
+enum tl_err lmdb_env_path(const char *dir, const char *name, char *out_path, size_t path_bytes,
+                          struct tl_fault *fault);
 
 /* Writes all bytes at `offset`, also after a short write. Returns 0 or an errno. */
-TL_MUST_CHECK int lmdb_env_write_at(int fd, struct bytes bytes, size_t offset);
+[[nodiscard]] int lmdb_env_write_at(int fd, struct bytes bytes, size_t offset);
 
 /* Checks the meta pages of dir/data.mdb: magic, version, page size, key order, consecutive
  * transaction ids, and the newer page's roots inside the allocated pages and inside the file.
@@ -57,33 +57,31 @@ TL_MUST_CHECK int lmdb_env_write_at(int fd, struct bytes bytes, size_t offset);
  *
  * Errors are TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT and TL_ERR_IO, with *out_fault.
  */
-TL_MUST_CHECK enum tl_err lmdb_env_check_file(const char *dir, uint32_t group, bool *out_exists,
-                                              struct tl_fault *out_fault);
+enum tl_err lmdb_env_check_file(const char *dir, uint32_t group, bool *out_exists,
+                                struct tl_fault *out_fault);
 
 /* Makes the readable contents and the name of an existing data file durable. Called after
  * lmdb_env_check_file(), before LMDB opens the file for writing. An earlier process may have left
  * data in the page cache only, because it was killed before a flush had returned, or ended after a
  * failed flush. The node must not act on that data before this call has succeeded. */
-TL_MUST_CHECK enum tl_err lmdb_env_settle(const char *dir, uint32_t group,
-                                          struct tl_fault *out_fault);
+enum tl_err lmdb_env_settle(const char *dir, uint32_t group, struct tl_fault *out_fault);
 
 /* Checks that the data file is not truncated: pages after its end must be on the free list. Called
  * in a transaction after opening. (A commit does not write pages that it allocated and dropped
  * again, so an intact file may be a few pages shorter than its last page number; but no page in use
  * may be missing.) */
-TL_MUST_CHECK enum tl_err lmdb_env_check_size(MDB_txn *txn, const char *dir, uint32_t group,
-                                              struct tl_fault *out_fault);
+enum tl_err lmdb_env_check_size(MDB_txn *txn, const char *dir, uint32_t group,
+                                struct tl_fault *out_fault);
 
 /* Checks after a commit that the data file has not been deleted, and returns TL_ERR_IO if it has.
  * LMDB continues to write a deleted file and reports success, but its data is lost when the process
  * ends.
  */
-TL_MUST_CHECK enum tl_err lmdb_env_check_named(MDB_env *env, const char *path, uint32_t group,
-                                               struct tl_fault *out_fault);
+enum tl_err lmdb_env_check_named(MDB_env *env, const char *path, uint32_t group,
+                                 struct tl_fault *out_fault);
 
 /* Makes names created in `dir` durable. */
-TL_MUST_CHECK enum tl_err lmdb_env_sync_dir(const char *dir, uint32_t group,
-                                            struct tl_fault *out_fault);
+enum tl_err lmdb_env_sync_dir(const char *dir, uint32_t group, struct tl_fault *out_fault);
 
 /* Frees about `bytes` of the page buffers that LMDB keeps from earlier write transactions, or all
  * but a few if it has less. Takes about 0.2 ms for each MiB, and changes neither the file nor what

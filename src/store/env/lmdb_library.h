@@ -8,7 +8,6 @@
 /* Returns TL_ERR_NEWER_FORMAT if LMDB 1.0 has written the log or a table of the data directory.
  * Fails if the directory cannot be listed, but skips a file that cannot be read, which a repair may
  * replace. Changes nothing, and needs no lock. */
-TL_MUST_CHECK enum tl_err lmdb_library_check_files(const char *data_dir,
-                                                   struct tl_fault *out_fault);
+enum tl_err lmdb_library_check_files(const char *data_dir, struct tl_fault *out_fault);
 
 #endif

@@ -121,7 +121,7 @@ static inline const uint8_t *page_at(const struct lmdb_tree *tree, uint64_t numb
 static inline struct page_node page_node_at(const struct lmdb_tree *tree, const uint8_t *page,
                                             uint32_t index)
 {
-    struct page_node node = {0};
+    struct page_node node = {};
     size_t offset_at = PAGE_HEADER_BYTES + 2 * (size_t)index;
     if (offset_at + 2 > tree->page_bytes) return node;
     size_t at = native_u16(page + offset_at);

@@ -37,6 +37,6 @@ uint32_t lmdb_readers_report(struct lmdb_readers *readers);
 
 /* Begins a read transaction. If no slot is free, first frees those of dead processes. Returns
  * LMDB's code. */
-TL_MUST_CHECK int lmdb_readers_begin(MDB_env *env, MDB_txn **out_txn);
+[[nodiscard]] int lmdb_readers_begin(MDB_env *env, MDB_txn **out_txn);
 
 #endif

@@ -165,5 +165,5 @@ void lmdb_sweep_begin(struct lmdb_sweep *sweep, MDB_env *env, bool sorts)
 void lmdb_sweep_end(struct lmdb_sweep *sweep)
 {
     if (sweep->reader != NULL) mdb_txn_abort(sweep->reader);
-    *sweep = (struct lmdb_sweep){.reader = NULL};
+    *sweep = (struct lmdb_sweep){};
 }

@@ -11,7 +11,6 @@
 #define TL_STORE_LMDB_SWEEP_H
 
 #include <lmdb.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "trilith/base/assert.h"
@@ -32,6 +31,6 @@ void lmdb_sweep_end(struct lmdb_sweep *sweep);
 
 /* Sorts the free pages if that is due. Called first in each write transaction, whose items stay as
  * they are. Returns LMDB's code. */
-TL_MUST_CHECK int lmdb_sweep_prepare(struct lmdb_sweep *sweep, MDB_txn *txn, MDB_dbi unnamed_dbi);
+[[nodiscard]] int lmdb_sweep_prepare(struct lmdb_sweep *sweep, MDB_txn *txn, MDB_dbi unnamed_dbi);
 
 #endif

@@ -347,9 +347,9 @@ void lmdb_tree_prefetch(struct lmdb_search *searches, uint32_t count)
 
     /* Each round descends one level in all searches. The next level is requested as a whole before
      * any of its pages is accessed, so that the disk reads them in parallel. */
-    struct run after_leaves = {0};
+    struct run after_leaves = {};
     for (bool has_more = true; has_more;) {
-        struct run children = {0};
+        struct run children = {};
         has_more = false;
         for (struct lmdb_search *search = searches; search < searches + count; search++) {
             if (search->next_page == PAGE_NONE) continue;
@@ -384,7 +384,7 @@ static void enter_leaf(struct lmdb_read_ahead *ahead, struct bytes key)
 
     /* Half of the previous portion may still be in the device's queue. */
     uint32_t requests_max = read_depth(clock_boottime_ns()) * 2 / 3;
-    struct run run = {0};
+    struct run run = {};
     for (ahead->leaves_requested = 0;
          ahead->leaves_ahead < ahead->leaves_count && run.submitted_count < requests_max;
          ahead->leaves_requested++, ahead->leaves_ahead++) {
@@ -402,7 +402,7 @@ static void request_values(struct lmdb_read_ahead *ahead, struct bytes key)
     size_t bytes_max =
         TL_MIN(TL_MAX(ahead->value_bytes, VALUES_AHEAD_BYTES_MIN), VALUES_AHEAD_BYTES_MAX);
     uint32_t requests_max = read_depth(clock_boottime_ns());
-    struct run run = {0};
+    struct run run = {};
     uint32_t index = find_node(tree, leaf, key);
     while (index < page_nodes_count(leaf) && run.total_bytes < bytes_max &&
            run.submitted_count < requests_max) {

@@ -142,7 +142,7 @@ enum tl_err lmdb_file_open(const char *dir, uint32_t group, struct lmdb_file *ou
 {
     char path[PATH_MAX];
     int length = snprintf(path, sizeof path, "%s/data.mdb", dir);
-    *out_file = (struct lmdb_file){0};
+    *out_file = (struct lmdb_file){};
     int error = length > 0 && length < PATH_MAX ? map_file(path, out_file) : ENAMETOOLONG;
     if (error != 0) {
         enum tl_err err = lmdb_env_fail(error, "opening data.mdb", dir, group, out_fault);
@@ -157,7 +157,7 @@ enum tl_err lmdb_file_open(const char *dir, uint32_t group, struct lmdb_file *ou
 void lmdb_file_close(struct lmdb_file *file)
 {
     if (file->map != NULL) (void)munmap((void *)(uintptr_t)file->map, file->bytes);
-    *file = (struct lmdb_file){0};
+    *file = (struct lmdb_file){};
 }
 
 /* ---- walks ---- */

@@ -34,8 +34,8 @@ struct lmdb_file {
 
 /* Maps dir/data.mdb read-only. This works on a read-only file system. Returns TL_ERR_NOT_FOUND if
  * there is no such file, and TL_ERR_CORRUPT if neither meta page is usable. */
-TL_MUST_CHECK enum tl_err lmdb_file_open(const char *dir, uint32_t group,
-                                         struct lmdb_file *out_file, struct tl_fault *out_fault);
+enum tl_err lmdb_file_open(const char *dir, uint32_t group, struct lmdb_file *out_file,
+                           struct tl_fault *out_fault);
 void lmdb_file_close(struct lmdb_file *file);
 
 /* An item of a tree, or a part of the tree that is lost. The bytes are in the map. */
@@ -51,7 +51,7 @@ struct lmdb_item {
 
 /* Returns the named database that an item of the unnamed database describes. Returns false if the
  * item describes none. */
-TL_MUST_CHECK bool lmdb_item_tree(const struct lmdb_tree *main, const struct lmdb_item *item,
+[[nodiscard]] bool lmdb_item_tree(const struct lmdb_tree *main, const struct lmdb_item *item,
                                   struct lmdb_tree *out_tree);
 
 /* A set of page numbers, with a bit for each page of a file. */
@@ -63,7 +63,7 @@ void lmdb_pages_destroy(struct lmdb_pages *pages);
 bool lmdb_pages_has(struct lmdb_pages pages, uint64_t number);
 void lmdb_pages_add(struct lmdb_pages pages, uint64_t number);
 /* Finds a page that is in both sets, which were created with pages_count. */
-TL_MUST_CHECK bool lmdb_pages_find_common(struct lmdb_pages one, struct lmdb_pages other,
+[[nodiscard]] bool lmdb_pages_find_common(struct lmdb_pages one, struct lmdb_pages other,
                                           uint64_t pages_count, uint64_t *out_number);
 
 /* A walk over one tree, in the order of its keys. It begins as a zeroed struct with `tree` and
@@ -86,6 +86,6 @@ struct lmdb_walk {
 
 /* Reads the next item. Returns false after the last. If the number of items is wrong although no
  * lost part was found, a last item without a key reports that. */
-TL_MUST_CHECK bool lmdb_walk_next(struct lmdb_walk *walk, struct lmdb_item *out_item);
+[[nodiscard]] bool lmdb_walk_next(struct lmdb_walk *walk, struct lmdb_item *out_item);
 
 #endif

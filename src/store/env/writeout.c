@@ -4,7 +4,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <stdbool.h>
 #include <sys/stat.h>
 #include <sys/uio.h>
 #include <time.h>
@@ -20,9 +19,9 @@
 #define PAUSE_NS_MAX 8000000u
 #define DELETED_PORTION_BYTES (8 * 1024 * 1024)
 
-static _Thread_local int watched_fd = -1;
-static _Thread_local struct writeout *watched;
-static _Thread_local uint64_t mean_ns;
+static thread_local int watched_fd = -1;
+static thread_local struct writeout *watched;
+static thread_local uint64_t mean_ns;
 
 /* Spreads the thread's portions evenly over time. An I/O limit grants a quota for each slice of
  * time, such as 100 ms, and a writer that used the quota at once would stall the log for the rest

@@ -158,7 +158,7 @@ static enum tl_err load_record(const struct log_access *load, MDB_dbi dbi, const
 {
     raft_group group = load->group->group;
     MDB_val key = {.mv_size = sizeof group, .mv_data = &group};
-    MDB_val value = {.mv_size = 0};
+    MDB_val value = {};
     int rc = mdb_get(load->txn, dbi, &key, &value);
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return load_fail(load, rc, what, 0);
     *out_record = rc == MDB_SUCCESS ? bytes_of_val(&value) : bytes_make(NULL, 0);
@@ -171,7 +171,7 @@ static enum tl_err load_active(const struct log_access *load, struct log_state *
 {
     TL_ASSERT(state->table_number == 0);
     if (!load->store->has_active) return TL_OK;
-    struct bytes record = {.data = NULL};
+    struct bytes record = {};
     enum tl_err err =
         load_record(load, load->store->dbi_active, "reading the name of the table", &record);
     if (err != TL_OK || record.data == NULL) return err;
@@ -186,7 +186,7 @@ static enum tl_err load_active(const struct log_access *load, struct log_state *
 static enum tl_err load_replica(const struct log_access *load, struct log_state *state)
 {
     if (!load->store->has_replica) return TL_OK;
-    struct bytes record = {.data = NULL};
+    struct bytes record = {};
     enum tl_err err =
         load_record(load, load->store->dbi_replica, "reading the record of the replica", &record);
     if (err != TL_OK || record.data == NULL) return err;
@@ -360,7 +360,7 @@ static enum tl_err load_confs(const struct log_access *load, struct log_state *s
 static enum tl_err load_group(const struct log_access *load, struct log_state *out_state,
                               struct bytes *out_conf)
 {
-    struct log_state state = {.last_index = 0};
+    struct log_state state = {};
     *out_conf = bytes_make(NULL, 0);
     enum tl_err err = load_records(load, &state);
     if (err == TL_OK) err = load_active(load, &state);
@@ -698,7 +698,7 @@ static enum tl_err recover_group(struct log_access *load, struct log_group_info 
         return load_fail(load, rc, "mdb_txn_begin", 0);
     }
 
-    struct log_state state = {.last_index = 0};
+    struct log_state state = {};
     struct bytes conf;
     enum tl_err err = load_group(load, &state, &conf);
     if (err == TL_OK) {
@@ -768,7 +768,7 @@ enum tl_err log_store_recover(struct log_store *store, raft_group group,
     TL_ASSERT(out_info != NULL);
     struct log_group *found = log_store_find(store, group);
     if (found == NULL) {
-        *out_info = (struct log_group_info){.exists = false};
+        *out_info = (struct log_group_info){};
         return TL_OK;
     }
     struct log_access load = {.store = store,

@@ -168,8 +168,8 @@ static enum tl_err create_group(struct log_commit *commit, raft_group group)
         return log_commit_fail(commit, rc, "creating the log of a group", 0);
     }
     store->pending_groups_count++;
-    const struct raft_hard_state hard_state = {.term = 0};
-    const struct raft_base base = {.index = 0};
+    const struct raft_hard_state hard_state = {};
+    const struct raft_base base = {};
     enum tl_err err = log_commit_put_hard_state(commit, &hard_state);
     if (err == TL_OK) err = log_commit_put_base(commit, &base);
     return err;
@@ -613,7 +613,7 @@ static enum tl_err drop_first(const struct log_commit *commit, bool *out_is_inta
     }
 
     /* The new base is taken from the record first, because the deletion invalidates its bytes. */
-    struct entry_header header = {.index = 0};
+    struct entry_header header = {};
     *out_is_intact =
         log_entry_check_chain(commit->store, commit->group->group, index, bytes_of_val(&value),
                               base->hash, &header, NULL) == TL_OK;
@@ -630,7 +630,7 @@ static enum tl_err drop_first(const struct log_commit *commit, bool *out_is_inta
 static const char *find_defect(struct lmdb_tree tree, const char *name, struct lmdb_tree *out_named)
 {
     struct lmdb_walk walk = {.tree = tree, .seen = lmdb_pages_create(tree.pages_count)};
-    struct lmdb_item item = {.defect = NULL};
+    struct lmdb_item item = {};
     while (item.defect == NULL && lmdb_walk_next(&walk, &item)) {
         bool is_named = name != NULL && bytes_equal(item.key, bytes_of(name));
         if (is_named && !lmdb_item_tree(&tree, &item, out_named)) item.defect = "a log is missing";
@@ -650,7 +650,7 @@ static enum tl_err check_pages(const struct log_commit *commit, raft_index damag
     if (err != TL_OK) return err;
     char name[32];
     (void)snprintf(name, sizeof name, LOG_STORE_NAME_LOG_PREFIX "%u", group->group);
-    struct lmdb_tree log = {.root = 0};
+    struct lmdb_tree log = {};
     const char *defect = find_defect(file.version.main, name, &log);
     if (defect == NULL) defect = find_defect(log, NULL, NULL);
     lmdb_file_close(&file);
@@ -728,7 +728,7 @@ static enum tl_err apply_op(struct log_commit *commit, struct log_op *op)
 {
     op->out_has_base = false;
     op->out_damaged_index = 0;
-    op->out_base = (struct raft_base){.index = 0};
+    op->out_base = (struct raft_base){};
     if (op->outbox != NULL) {
         commit->group = NULL;
         return log_commit_outbox(commit, op->outbox);

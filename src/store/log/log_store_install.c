@@ -144,7 +144,7 @@ enum tl_err log_commit_install(struct log_commit *commit, struct log_op *op)
 {
     const struct log_install *install = op->install;
     struct log_state *state = &commit->group->pending;
-    struct suffix suffix = {.entries = NULL};
+    struct suffix suffix = {};
     enum tl_err err = TL_OK;
     if (install->keeps_suffix) err = suffix_load(commit, &install->base, &suffix);
     if (err == TL_OK) err = switch_log(commit, install, &suffix);

@@ -211,11 +211,11 @@ enum tl_err log_store_publish(struct log_store *store, struct tl_fault *fault);
 /* ---- log_store_file.c ---- */
 
 /* Creates a complete, flushed data file at data_path, in options->dir. */
-TL_MUST_CHECK enum tl_err log_store_file_create(const struct log_store_options *options,
-                                                const char *data_path, struct tl_fault *fault);
+enum tl_err log_store_file_create(const struct log_store_options *options, const char *data_path,
+                                  struct tl_fault *fault);
 
 /* Opens an LMDB environment at `path` with the limits of the log store. Returns LMDB's code. */
-TL_MUST_CHECK int log_store_env_open(const char *path, unsigned flags, size_t map_bytes,
+[[nodiscard]] int log_store_env_open(const char *path, unsigned flags, size_t map_bytes,
                                      MDB_env **out_env);
 
 /* ---- log_store_record.c: layouts of src/store/FORMAT.md 2 ---- */
@@ -229,67 +229,61 @@ TL_MUST_CHECK int log_store_env_open(const char *path, unsigned flags, size_t ma
 #define LOG_CONF_HEADER_BYTES 8u
 
 void log_format_stamp_encode(uint32_t format, uint8_t out_bytes[LOG_FORMAT_STAMP_BYTES]);
-TL_MUST_CHECK enum tl_err log_format_stamp_decode(struct bytes source, uint32_t *out_format);
+enum tl_err log_format_stamp_decode(struct bytes source, uint32_t *out_format);
 
 void log_hard_state_encode(raft_group group, const struct raft_hard_state *hard_state,
                            uint8_t out_bytes[LOG_HARD_STATE_BYTES]);
-TL_MUST_CHECK enum tl_err log_hard_state_decode(raft_group group, struct bytes source,
-                                                struct raft_hard_state *out_hard_state);
+enum tl_err log_hard_state_decode(raft_group group, struct bytes source,
+                                  struct raft_hard_state *out_hard_state);
 
 void log_base_encode(raft_group group, const struct raft_base *base,
                      uint8_t out_bytes[LOG_BASE_BYTES]);
-TL_MUST_CHECK enum tl_err log_base_decode(raft_group group, struct bytes source,
-                                          struct raft_base *out_base);
+enum tl_err log_base_decode(raft_group group, struct bytes source, struct raft_base *out_base);
 
 /* These functions encode the number of a group's table, or with the group UINT32_MAX, the tail's
  * copied_count. A number 0 has no record. */
 void log_number_encode(raft_group group, uint64_t number, uint8_t out_bytes[LOG_NUMBER_BYTES]);
-TL_MUST_CHECK enum tl_err log_number_decode(raft_group group, struct bytes source,
-                                            uint64_t *out_number);
+enum tl_err log_number_decode(raft_group group, struct bytes source, uint64_t *out_number);
 
 void log_replica_encode(raft_group group, const struct log_replica *replica,
                         uint8_t out_bytes[LOG_REPLICA_BYTES]);
-TL_MUST_CHECK enum tl_err log_replica_decode(raft_group group, struct bytes source,
-                                             struct log_replica *out_replica);
+enum tl_err log_replica_decode(raft_group group, struct bytes source,
+                               struct log_replica *out_replica);
 
 void log_conf_key_encode(raft_group group, raft_index index, uint8_t out_key[LOG_CONF_KEY_BYTES]);
 /* Decodes a key of the database `conf`. Returns false if the key has the wrong length. */
 bool log_conf_key_decode(struct bytes key, raft_group *out_group, raft_index *out_index);
 uint64_t log_conf_checksum(const uint8_t key[LOG_CONF_KEY_BYTES], struct bytes payload);
 /* Checks a record of the database `conf`, and returns its payload, which borrows from `value`. */
-TL_MUST_CHECK enum tl_err log_conf_decode(struct bytes key, struct bytes value,
-                                          struct bytes *out_payload);
+enum tl_err log_conf_decode(struct bytes key, struct bytes value, struct bytes *out_payload);
 
 /* Decodes the index in a key of a log database. Returns false if the key has the wrong length. */
 bool log_key_index(const MDB_val *key, raft_index *out_index);
 
 /* Positions the cursor on the newest configuration of a group at or below `index`, which may be
  * UINT64_MAX. Returns MDB_NOTFOUND if there is none. */
-TL_MUST_CHECK int log_conf_seek(MDB_cursor *cursor, raft_group group, raft_index index,
+[[nodiscard]] int log_conf_seek(MDB_cursor *cursor, raft_group group, raft_index index,
                                 MDB_val *out_key, MDB_val *out_value);
 
 /* Checks that a record from disk is the entry (group, index), and that its chain hash follows from
  * previous_hash. */
-TL_MUST_CHECK enum tl_err log_entry_check_chain(const struct log_store *store, raft_group group,
-                                                raft_index index, struct bytes record,
-                                                struct hash128 previous_hash,
-                                                struct entry_header *out_header,
-                                                struct tl_fault *fault);
+enum tl_err log_entry_check_chain(const struct log_store *store, raft_group group, raft_index index,
+                                  struct bytes record, struct hash128 previous_hash,
+                                  struct entry_header *out_header, struct tl_fault *fault);
 
 /* Advances *end, the last entry of a log, to a decoded entry of the same group. Returns false and
  * changes nothing if the entry's index, term or chain hash cannot follow. */
-TL_MUST_CHECK bool log_entry_extend(struct raft_base *end, const struct entry_header *header,
+[[nodiscard]] bool log_entry_extend(struct raft_base *end, const struct entry_header *header,
                                     struct bytes entry);
 
 /* Finds a record that must exist, and checks it without its chain hash. *out_record borrows from
  * the transaction. */
-TL_MUST_CHECK enum tl_err log_entry_get(const struct log_access *access, raft_index index,
-                                        struct bytes *out_record, struct entry_header *out_header);
+enum tl_err log_entry_get(const struct log_access *access, raft_index index,
+                          struct bytes *out_record, struct entry_header *out_header);
 
 /* Gets the chain hash before entry `index`, from the base or from the previous record. */
-TL_MUST_CHECK enum tl_err log_entry_previous_hash(const struct log_access *access,
-                                                  const struct raft_base *base, raft_index index,
-                                                  struct hash128 *out_hash);
+enum tl_err log_entry_previous_hash(const struct log_access *access, const struct raft_base *base,
+                                    raft_index index, struct hash128 *out_hash);
 
 /* ---- log_store_commit.c: parts that an install uses ---- */
 
@@ -308,31 +302,29 @@ void log_store_expect_reads(struct log_store *store);
 
 /* Finds a record of the commit's group like log_entry_get(). The group must have no entries in the
  * tail. */
-TL_MUST_CHECK enum tl_err log_commit_get(const struct log_commit *commit, raft_index index,
-                                         struct bytes *out_record, struct entry_header *out_header);
+enum tl_err log_commit_get(const struct log_commit *commit, raft_index index,
+                           struct bytes *out_record, struct entry_header *out_header);
 enum tl_err log_commit_fail(const struct log_commit *commit, int rc, const char *call,
                             raft_index index);
 enum tl_err log_commit_corrupt(const struct log_commit *commit, raft_index index,
                                const char *reason);
-TL_MUST_CHECK enum tl_err log_commit_put_hard_state(const struct log_commit *commit,
-                                                    const struct raft_hard_state *hard_state);
-TL_MUST_CHECK enum tl_err log_commit_put_base(const struct log_commit *commit,
-                                              const struct raft_base *base);
-TL_MUST_CHECK enum tl_err log_commit_put_conf(const struct log_commit *commit, raft_index index,
-                                              struct bytes payload);
+enum tl_err log_commit_put_hard_state(const struct log_commit *commit,
+                                      const struct raft_hard_state *hard_state);
+enum tl_err log_commit_put_base(const struct log_commit *commit, const struct raft_base *base);
+enum tl_err log_commit_put_conf(const struct log_commit *commit, raft_index index,
+                                struct bytes payload);
 /* Deletes all configurations of the group. */
-TL_MUST_CHECK enum tl_err log_commit_clear_confs(const struct log_commit *commit);
+enum tl_err log_commit_clear_confs(const struct log_commit *commit);
 /* Appends the next entry of the commit's group. Unless the entry goes to the tail, commit->cursor
  * must be open. */
-TL_MUST_CHECK enum tl_err log_commit_append(const struct log_commit *commit,
-                                            const struct buf *entry);
-TL_MUST_CHECK enum tl_err log_commit_count_pages(const struct log_commit *commit);
+enum tl_err log_commit_append(const struct log_commit *commit, const struct buf *entry);
+enum tl_err log_commit_count_pages(const struct log_commit *commit);
 
 /* ---- log_store_redo.c ---- */
 
 /* Commits the transaction in which the ops have been executed, with one flush if a redo record can
  * describe them. Frees the transaction in any case, and returns LMDB's code. */
-TL_MUST_CHECK int log_redo_commit(const struct log_commit *commit, const struct log_op *ops,
+[[nodiscard]] int log_redo_commit(const struct log_commit *commit, const struct log_op *ops,
                                   uint32_t ops_count);
 
 /* Reads the entries that follow the file's version, if it has a redo record. Returns a description
@@ -342,7 +334,7 @@ const char *log_redo_read(const struct lmdb_file *file, struct log_redo *out_red
 
 /* Commits the entries of the redo record, or keeps them in store->redo if the store is read-only.
  * This is the last step of opening a store. */
-TL_MUST_CHECK enum tl_err log_redo_recover(struct log_store *store, struct tl_fault *fault);
+enum tl_err log_redo_recover(struct log_store *store, struct tl_fault *fault);
 
 /* ---- log_store_tail.c ---- */
 
@@ -356,57 +348,52 @@ struct log_walk {
 };
 /* Returns the next record, of which only the key has been checked, and which borrows from the
  * transaction. Its data is NULL at the end of the log; the walk must then be ended. */
-TL_MUST_CHECK enum tl_err log_walk_next(struct log_walk *walk, struct bytes *out_record);
+enum tl_err log_walk_next(struct log_walk *walk, struct bytes *out_record);
 void log_walk_end(struct log_walk *walk);
 
 /* Opens the tail, which must exist, and reads its sizes. Returns LMDB's code. */
-TL_MUST_CHECK int log_tail_open(struct log_store *store, MDB_txn *txn);
+[[nodiscard]] int log_tail_open(struct log_store *store, MDB_txn *txn);
 /* Returns whether the entries of an op are appended to the tail. */
 bool log_op_fits_tail(const struct log_op *op);
 void log_tail_draw_limit(struct log_tail *tail);
 /* Appends the next entry of the commit's group, and creates the tail if it does not exist. */
-TL_MUST_CHECK enum tl_err log_tail_append(const struct log_commit *commit, raft_index index,
-                                          struct bytes entry);
+enum tl_err log_tail_append(const struct log_commit *commit, raft_index index, struct bytes entry);
 /* Moves all records of the tail, which exists, to the databases of their groups. */
-TL_MUST_CHECK enum tl_err log_tail_drain(const struct log_commit *commit);
+enum tl_err log_tail_drain(const struct log_commit *commit);
 /* Makes the database of the commit's group contain all of its entries. The tail, which has some of
  * them, may keep copies. */
-TL_MUST_CHECK enum tl_err log_tail_drain_group(const struct log_commit *commit);
+enum tl_err log_tail_drain_group(const struct log_commit *commit);
 /* Drains a piece of the tail, or the rest, if a drain is due. Called after the ops of a commit. */
-TL_MUST_CHECK enum tl_err log_tail_maybe_drain(const struct log_commit *commit);
+enum tl_err log_tail_maybe_drain(const struct log_commit *commit);
 
 /* ---- log_store_verify.c ---- */
 
 /* Implements log_reader_verify() inside a transaction in which the log's base is `base`. */
-TL_MUST_CHECK enum tl_err log_verify_run(
-    const struct log_access *access, const struct raft_base *base,
-    bool (*on_progress)(void *context, raft_index index, raft_index last), void *context);
+enum tl_err log_verify_run(const struct log_access *access, const struct raft_base *base,
+                           bool (*on_progress)(void *context, raft_index index, raft_index last),
+                           void *context);
 
 /* ---- log_store_install.c ---- */
 
 /* Empties the log, which then continues after `base`. */
-TL_MUST_CHECK enum tl_err log_commit_empty(const struct log_commit *commit,
-                                           const struct raft_base *base);
+enum tl_err log_commit_empty(const struct log_commit *commit, const struct raft_base *base);
 /* Creates a database with integer keys, unless *exists is already set. */
-TL_MUST_CHECK enum tl_err log_commit_create_database(const struct log_commit *commit,
-                                                     const char *name, bool *exists, MDB_dbi *dbi);
+enum tl_err log_commit_create_database(const struct log_commit *commit, const char *name,
+                                       bool *exists, MDB_dbi *dbi);
 /* Records the number of the table that the group uses. */
-TL_MUST_CHECK enum tl_err log_commit_put_active(const struct log_commit *commit,
-                                                uint64_t table_number);
+enum tl_err log_commit_put_active(const struct log_commit *commit, uint64_t table_number);
 /* Installs the snapshot of the op in the commit's transaction. */
-TL_MUST_CHECK enum tl_err log_commit_install(struct log_commit *commit, struct log_op *op);
+enum tl_err log_commit_install(struct log_commit *commit, struct log_op *op);
 
 /* ---- log_store_replica.c ---- */
 
 /* Creates or destroys the op's replica, or switches its table, in the commit's transaction. */
-TL_MUST_CHECK enum tl_err log_commit_replica(const struct log_commit *commit,
-                                             const struct log_op *op);
+enum tl_err log_commit_replica(const struct log_commit *commit, const struct log_op *op);
 
 /* ---- log_store_outbox.c ---- */
 
 /* Changes the outbox, in the commit's transaction. */
-TL_MUST_CHECK enum tl_err log_commit_outbox(const struct log_commit *commit,
-                                            const struct outbox_op *op);
+enum tl_err log_commit_outbox(const struct log_commit *commit, const struct outbox_op *op);
 
 /* ---- log_store_sweep.c ---- */
 

@@ -66,7 +66,7 @@ static enum tl_err put(const struct log_commit *commit, uint64_t key, const uint
 
 static enum tl_err put_head(const struct log_commit *commit, const struct outbox_head *head)
 {
-    uint8_t bytes[HEAD_BYTES + OUTBOX_SENDS_MAX * SEND_BYTES] = {0};
+    uint8_t bytes[HEAD_BYTES + OUTBOX_SENDS_MAX * SEND_BYTES] = {};
     put_u64(bytes, head->number);
     for (uint32_t i = 0; i < head->sends_count; i++) {
         /* a send note refers to an assigned entry number */

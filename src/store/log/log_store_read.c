@@ -108,7 +108,7 @@ static enum tl_err read_entries(struct read *read, struct log_walk *walk)
 {
     const struct log_access *access = &read->access;
     TL_ASSERT(read->first > read->base.index); /* invariant 1 */
-    struct hash128 hash = {.low = 0};
+    struct hash128 hash = {};
     size_t bytes = 0;
     while (walk->index <= read->last && read->count < read->entries_max) {
         raft_index index = walk->index;

@@ -283,7 +283,7 @@ static const char *plan_all(struct plan *plan)
 
 bool log_version_is_intact(const struct lmdb_version *version)
 {
-    struct log_rebuild rebuild = {.outbox_count = 0};
+    struct log_rebuild rebuild = {};
     struct plan plan = {.rebuild = &rebuild, .file.version = *version};
     if (plan_records(&plan) != NULL) return false;
     uint64_t intact_count = plan.copied_count;
@@ -332,7 +332,7 @@ static enum tl_err build(struct plan *plan, const struct log_store_options *opti
     log_store_close(TL_TAKE(&store));
     if (rc != MDB_SUCCESS)
         return lmdb_env_fail(rc, "copying the log", options->dir, UINT32_MAX, fault);
-    struct outbox outbox = {.count = 0};
+    struct outbox outbox = {};
     err = log_store_open(options, &store, fault);
     if (err == TL_OK) err = log_store_outbox(store, &outbox, fault);
     outbox_clear(&outbox);

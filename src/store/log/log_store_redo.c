@@ -21,7 +21,7 @@
 #define LENGTH_AT 16u
 #define HEADER_BYTES 20u
 
-_Static_assert(RECORD_AT == 512, "a torn record must not damage the sector that LMDB uses");
+static_assert(RECORD_AT == 512, "a torn record must not damage the sector that LMDB uses");
 
 /* Returns the file offset of the record of a transaction. */
 static size_t record_offset(uint64_t txn_id, size_t page_bytes)

@@ -40,8 +40,8 @@ static enum tl_err create(const struct log_commit *commit, const struct log_op *
 
 static enum tl_err destroy(const struct log_commit *commit, const struct log_op *op)
 {
-    static const struct raft_base base = {.index = 0};
-    static const struct raft_hard_state hard_state = {.term = 0};
+    static const struct raft_base base = {};
+    static const struct raft_hard_state hard_state = {};
     struct log_state *state = &commit->group->pending;
     TL_ASSERT(!state->replica.is_gone);
     TL_ASSERT(op->joined == state->replica.joined);

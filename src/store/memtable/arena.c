@@ -44,12 +44,12 @@ struct arena_chunk {
     size_t bytes; /* size of the mapping */
 };
 
-_Static_assert(sizeof(struct arena_chunk) % 8 == 0, "pieces are aligned to 8");
+static_assert(sizeof(struct arena_chunk) % 8 == 0, "pieces are aligned to 8");
 
-static _Thread_local struct arena_chunk *kept_chunks;
-static _Thread_local size_t kept_bytes;
-static _Thread_local size_t unused_bytes; /* the lowest kept_bytes since arena_mark_spares() */
-static _Thread_local size_t mapped_bytes; /* the sum of all chunks, in use or kept */
+static thread_local struct arena_chunk *kept_chunks;
+static thread_local size_t kept_bytes;
+static thread_local size_t unused_bytes; /* the lowest kept_bytes since arena_mark_spares() */
+static thread_local size_t mapped_bytes; /* the sum of all chunks, in use or kept */
 
 static void arena_check(const struct arena *arena)
 {
@@ -154,7 +154,7 @@ void arena_clear(struct arena *arena)
         arena->chunks = chunk->next;
         chunk_release(chunk, kept_bytes_max(arena));
     }
-    *arena = (struct arena){0};
+    *arena = (struct arena){};
 }
 
 size_t arena_mapped_bytes(void)

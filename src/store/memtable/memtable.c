@@ -70,7 +70,7 @@ struct node {
     _Atomic(struct node *) next[]; /* `height` links, followed by the key */
 };
 
-_Static_assert(sizeof(struct row_changes) % _Alignof(struct node) == 0, "an anchor is aligned");
+static_assert(sizeof(struct row_changes) % alignof(struct node) == 0, "an anchor is aligned");
 
 /* The limit of probes, so that colliding keys cost no more than a list search. */
 #define SLOTS_TRIED_MAX 16u
@@ -410,7 +410,7 @@ static struct node *find_anchor(const struct memtable *memtable, struct node *no
 /* Moves the changes of the nodes after a new anchor from the previous anchor's sum to its own. */
 static void split_sum(const struct memtable *memtable, struct node *before, struct node *anchor)
 {
-    struct row_changes moved = {.rows_added = 0};
+    struct row_changes moved = {};
     const struct node *node = node_next(anchor, 0);
     for (; node != NULL && !is_anchor(node); node = node_next(node, 0))
         changes_add(&moved, changes_of(node));

@@ -42,7 +42,7 @@ struct row_changes {
 
 /* Adds the memtable's changes of the env keys between `after` and `end`, both exclusive, to *sum.
  * Reads about one key in 64. Returns false if the memtable has versions above `at`. */
-TL_MUST_CHECK bool memtable_add_row_changes(const struct memtable *memtable, struct bytes after,
+[[nodiscard]] bool memtable_add_row_changes(const struct memtable *memtable, struct bytes after,
                                             struct bytes end, raft_index at,
                                             struct row_changes *sum);
 

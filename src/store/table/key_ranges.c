@@ -104,7 +104,7 @@ void key_ranges_add_all(struct key_ranges *ranges, const struct key_ranges *othe
 
 void key_ranges_intersect(struct key_ranges *ranges, const struct key_ranges *other)
 {
-    struct key_ranges both = {.count = 0};
+    struct key_ranges both = {};
     for (uint32_t i = 0; i < ranges->count; i++) {
         struct bytes start = buf_bytes(ranges->all[i].start), end = buf_bytes(ranges->all[i].end);
         for (uint32_t j = find(other, start); j < other->count; j++) {
@@ -126,7 +126,7 @@ void key_ranges_clear(struct key_ranges *ranges)
         buf_release(ranges->all[i].end);
     }
     free(ranges->all);
-    *ranges = (struct key_ranges){.count = 0};
+    *ranges = (struct key_ranges){};
 }
 
 bool key_ranges_overlap(const struct key_ranges *ranges, struct bytes start, struct bytes end)

@@ -137,7 +137,7 @@ static enum tl_err add_item(struct cut *cut, struct bytes env_key, struct bytes 
     if (is_key_valid) err = table_sums_add(&cut->sums, env_key, value, &reason);
     if (err != TL_OK) {
         char item[ITEM_TEXT_BYTES];
-        char text[sizeof(struct tl_fault){0}.reason];
+        char text[sizeof(struct tl_fault){}.reason];
         (void)text_format(text, sizeof text, "%s: %s", reason, table_item_text(env_key, item));
         err = fail(cut->snapshot, err, text, cut->fault);
         if (!is_key_valid || table_sums_is_in_order(&cut->sums, env_key))

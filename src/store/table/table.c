@@ -128,7 +128,7 @@ static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct by
 {
     MDB_val key = val_of(stored_key);
     MDB_val value;
-    *out_neighbours = (struct neighbours){0};
+    *out_neighbours = (struct neighbours){};
     int rc = cursor_get(table, cursor, &key, &value, MDB_SET_RANGE);
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
 
@@ -236,7 +236,7 @@ static int env_init(MDB_env *env)
         return rc;
     }
     rc = mdb_dbi_open(txn, NULL, 0, &dbi);
-    const struct group_state zero = {0};
+    const struct group_state zero = {};
     if (rc == MDB_SUCCESS) rc = put_state(txn, dbi, &zero, bytes_make(NULL, 0));
     if (rc != MDB_SUCCESS) {
         mdb_txn_abort(txn);
@@ -354,7 +354,7 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
     }
 
     enum tl_err err = lmdb_env_check_size(txn, table->dir, table->group, out_fault);
-    MDB_stat stat = {0};
+    MDB_stat stat = {};
     if (err == TL_OK) {
         rc = mdb_dbi_open(txn, NULL, 0, &table->dbi);
         if (rc == MDB_SUCCESS) rc = mdb_stat(txn, table->dbi, &stat);
@@ -1032,13 +1032,12 @@ enum tl_err table_check_row(const struct table_reader *reader, struct bytes env_
 }
 
 /* Looks up a segmented key. This function is separate, so that other lookups keep a small stack. */
-__attribute__((noinline)) static enum tl_err get_segmented(struct table_reader *reader,
-                                                           struct bytes env_key,
-                                                           struct bytes *out_value,
-                                                           struct tl_fault *fault)
+[[gnu::noinline]] static enum tl_err get_segmented(struct table_reader *reader,
+                                                   struct bytes env_key, struct bytes *out_value,
+                                                   struct tl_fault *fault)
 {
     struct key_segments segments;
-    struct bytes item = {.data = NULL}, found_key = {.data = NULL};
+    struct bytes item = {}, found_key = {};
     enum tl_err err =
         table_reader_seek(reader, key_segments_init(&segments, env_key), &item, fault);
     if (err == TL_OK) err = table_open_leaf_item(reader->table, item, &found_key, out_value, fault);
@@ -1052,7 +1051,7 @@ static enum tl_err get_checked(struct table_reader *reader, struct bytes env_key
     TL_ASSERT(reader->is_begun); /* invariant 3 */
     TL_ASSERT(env_key.count > 0);
     TL_ASSERT(env_key.count <= ENV_KEY_BYTES_MAX);
-    struct bytes value = {.data = NULL};
+    struct bytes value = {};
     enum tl_err err = env_key_is_segmented(env_key)
                           ? get_segmented(reader, env_key, &value, out_fault)
                           : table_reader_seek(reader, env_key, &value, out_fault);

@@ -36,7 +36,7 @@
 #define KEY_PADDING_BYTES 7u /* the zeros before a deferred key, so that it has at least 8 bytes */
 #define PADDED_KEY_BYTES_MAX (KEY_PADDING_BYTES + STORED_KEY_BYTES_MAX)
 
-_Static_assert(PADDED_KEY_BYTES_MAX <= 511, "LMDB's limit of a key");
+static_assert(PADDED_KEY_BYTES_MAX <= 511, "LMDB's limit of a key");
 
 /* An LMDB file in the table's directory. */
 struct builder_file {
@@ -326,7 +326,7 @@ static int check_space(const struct table_builder *builder, uint64_t free_bytes_
 /* Replaces the stage and the file of deferred items by the merged file. */
 static int merge(struct table_builder *builder, uint64_t free_bytes_min)
 {
-    struct merge_source stage = {.padding_bytes = 0};
+    struct merge_source stage = {};
     struct merge_source deferred = {.padding_bytes = KEY_PADDING_BYTES};
     int rc = source_open(&stage, &builder->stage);
     if (rc == MDB_SUCCESS) rc = source_open(&deferred, &builder->deferred);

@@ -47,7 +47,7 @@ static inline enum tl_err move(struct table_cursor *cursor, MDB_cursor_op op, st
     const struct table *table = cursor->reader->table;
     int rc = cursor_get(table, cursor->cursor, &item->key, &item->value, op);
     if (rc != MDB_SUCCESS) {
-        item->key = (MDB_val){.mv_size = 0};
+        item->key = (MDB_val){};
         return rc == MDB_NOTFOUND ? TL_OK : table_fail(table, rc, "mdb_cursor_get", fault);
     }
     struct bytes key = bytes_of_val(&item->key);
@@ -199,7 +199,7 @@ static enum tl_err begin_segmented(struct table_cursor *cursor, struct bytes sta
 static enum tl_err begin(struct table_cursor *cursor, struct bytes start, struct tl_fault *fault)
 {
     static const uint8_t lowest_kind = ENV_KEY_SEGMENT + 1;
-    struct stored item = {.key.mv_size = 0};
+    struct stored item = {};
     if (start.count == 0) { /* A walk of the whole table also checks an item of a lower kind. */
         enum tl_err err = move(cursor, MDB_FIRST, &item, fault);
         if (err != TL_OK) return err;
@@ -236,7 +236,7 @@ enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_
     TL_ASSERT(cursor->is_found);
     TL_ASSERT(cursor->cursor != NULL);
     TL_ASSERT(cursor->reader->is_begun);
-    struct stored item = {.key.mv_size = 0};
+    struct stored item = {};
     enum tl_err err = move(cursor, step_of(cursor), &item, out_fault);
     return err != TL_OK ? err : settle(cursor, &item, out_fault);
 }
@@ -284,7 +284,7 @@ static enum tl_err count_leaves(const struct table_cursor *first, struct table_c
 
     /* A stub stands for any number of keys. Children precede all other items, so the lowest item
      * tells whether the leaves must be searched for stubs. */
-    struct stored lowest = {.key.mv_size = 0};
+    struct stored lowest = {};
     err = move(last, MDB_FIRST, &lowest, fault);
     if (err != TL_OK) return err;
     const struct lmdb_count leaves = {

@@ -39,14 +39,14 @@ uint32_t table_readers_count(const struct table *table);
 
 /* Counts the items of the table, including stubs and excluding the state row. The reader must be in
  * a transaction. */
-TL_MUST_CHECK enum tl_err table_items_count(struct table_reader *reader, uint64_t *out_count,
-                                            struct tl_fault *out_fault);
+enum tl_err table_items_count(struct table_reader *reader, uint64_t *out_count,
+                              struct tl_fault *out_fault);
 
 /* Reads the state row in the reader's transaction, which must have begun. The configuration is
  * copied to out_conf, which holds GROUP_STATE_CONF_BYTES_MAX bytes. */
-TL_MUST_CHECK enum tl_err table_reader_state(struct table_reader *reader,
-                                             struct group_state *out_state, uint8_t *out_conf,
-                                             uint32_t *out_conf_bytes, struct tl_fault *out_fault);
+enum tl_err table_reader_state(struct table_reader *reader, struct group_state *out_state,
+                               uint8_t *out_conf, uint32_t *out_conf_bytes,
+                               struct tl_fault *out_fault);
 
 /* Sets *fault to name the table, and returns TL_ERR_CORRUPT. */
 enum tl_err table_corrupt(const struct table *table, raft_index index, const char *reason,
@@ -55,13 +55,12 @@ enum tl_err table_corrupt(const struct table *table, raft_index index, const cha
 struct table_sums;
 
 /* Passes an item to table_sums_add(), and describes a failure as damage of the table at `index`. */
-TL_MUST_CHECK enum tl_err table_check_item(const struct table *table, raft_index index,
-                                           struct table_sums *sums, struct bytes env_key,
-                                           struct bytes value, struct tl_fault *out_fault);
+enum tl_err table_check_item(const struct table *table, raft_index index, struct table_sums *sums,
+                             struct bytes env_key, struct bytes value, struct tl_fault *out_fault);
 
 /* Looks up a key like table_get(), and also checks the value of a row against its checksum. */
-TL_MUST_CHECK enum tl_err table_get_whole(struct table_reader *reader, struct bytes env_key,
-                                          struct bytes *out_value, struct tl_fault *out_fault);
+enum tl_err table_get_whole(struct table_reader *reader, struct bytes env_key,
+                            struct bytes *out_value, struct tl_fault *out_fault);
 
 #define CACHE_LINE_BYTES 64u
 #define SMALLEST_PAGE_BYTES 4096u /* the smallest memory page size of any machine */
@@ -87,16 +86,14 @@ struct table_cursor {
 
 /* Opens a cursor at the first key >= start, or with is_reverse at the last key < start, which must
  * then not be empty. After TL_OK the caller must close the cursor. */
-TL_MUST_CHECK enum tl_err table_cursor_open(struct table_cursor *cursor,
-                                            struct table_reader *reader, struct bytes start,
-                                            bool is_reverse, struct tl_fault *out_fault);
+enum tl_err table_cursor_open(struct table_cursor *cursor, struct table_reader *reader,
+                              struct bytes start, bool is_reverse, struct tl_fault *out_fault);
 /* Moves to the next key in the cursor's direction. */
-TL_MUST_CHECK enum tl_err table_cursor_next(struct table_cursor *cursor,
-                                            struct tl_fault *out_fault);
+enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_fault);
 /* Checks that a lookup from the root finds the item at the cursor. A cursor that moves never
  * compares the keys of branch pages, so it does not detect damage in them. */
-TL_MUST_CHECK enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor,
-                                                    struct tl_fault *out_fault);
+enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor,
+                                      struct tl_fault *out_fault);
 void table_cursor_close(struct table_cursor *cursor);
 
 /* A count of the items between two env keys, which are both exclusive. */
@@ -113,7 +110,7 @@ struct table_count {
 
 /* Counts items by the headers of their pages, and checks only the first and the last item. Stops
  * early when the time is up and at a long key, but only after it has counted an item. */
-TL_MUST_CHECK enum tl_err table_count(struct table_reader *reader, struct table_count *count,
-                                      struct tl_fault *out_fault);
+enum tl_err table_count(struct table_reader *reader, struct table_count *count,
+                        struct tl_fault *out_fault);
 
 #endif

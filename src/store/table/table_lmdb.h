@@ -91,7 +91,7 @@ uint64_t table_flush_bytes_of(const struct memtable *memtable);
  * (table_unchecked.c). table_load_unchecked() returns 0 or an errno. table_set_unchecked() returns
  * false if it cannot create the file. table_clear_unchecked() keeps the file while
  * table_needs_disk_check(). */
-TL_MUST_CHECK int table_load_unchecked(struct table *table);
+[[nodiscard]] int table_load_unchecked(struct table *table);
 bool table_set_unchecked(struct table *table);
 void table_clear_unchecked(struct table *table);
 
@@ -99,22 +99,21 @@ void table_clear_unchecked(struct table *table);
 enum tl_err table_fail(const struct table *table, int rc, const char *call, struct tl_fault *fault);
 
 /* Checks a stored key against the checksum in its value. */
-TL_MUST_CHECK enum tl_err table_check_key(const struct table *table, const MDB_val *key,
-                                          const MDB_val *value, struct tl_fault *fault);
+enum tl_err table_check_key(const struct table *table, const MDB_val *key, const MDB_val *value,
+                            struct tl_fault *fault);
 
 /* Finds the env key and the value of a leaf item, and checks the env key against its checksum. */
-TL_MUST_CHECK enum tl_err table_open_leaf_item(const struct table *table, struct bytes stored_value,
-                                               struct bytes *out_env_key, struct bytes *out_value,
-                                               struct tl_fault *fault);
+enum tl_err table_open_leaf_item(const struct table *table, struct bytes stored_value,
+                                 struct bytes *out_env_key, struct bytes *out_value,
+                                 struct tl_fault *fault);
 
 /* Checks a row's header, and with is_whole its value. Accepts other items unchecked: read_state()
  * checks the state row, and the callers decode the rest. */
-TL_MUST_CHECK enum tl_err table_check_row(const struct table_reader *reader, struct bytes env_key,
-                                          struct bytes value, bool is_whole,
-                                          struct tl_fault *out_fault);
+enum tl_err table_check_row(const struct table_reader *reader, struct bytes env_key,
+                            struct bytes value, bool is_whole, struct tl_fault *out_fault);
 
 /* Looks up a stored key. Returns TL_ERR_NOT_FOUND only if the items around its place are intact. */
-TL_MUST_CHECK enum tl_err table_reader_seek(struct table_reader *reader, struct bytes stored_key,
-                                            struct bytes *out_value, struct tl_fault *fault);
+enum tl_err table_reader_seek(struct table_reader *reader, struct bytes stored_key,
+                              struct bytes *out_value, struct tl_fault *fault);
 
 #endif

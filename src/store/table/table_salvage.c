@@ -247,7 +247,7 @@ static bool check_item(struct copy *copy, const struct lmdb_item *item)
         copy->out->conf = buf_copy(conf);
         return true;
     }
-    struct table_sums sums = {.items_count = 0};
+    struct table_sums sums = {};
     const char *ignored = NULL;
     return table_sums_add(&sums, item->key, item->value, &ignored) == TL_OK;
 }
@@ -470,7 +470,7 @@ static void copy_items(struct copy *copy, const struct lmdb_file *file, bool by_
 /* Returns whether this way of reading finds the state row and all items. */
 static bool finds_all(const struct lmdb_file *file, bool by_leaves)
 {
-    struct table_salvage salvage = {.conf = NULL};
+    struct table_salvage salvage = {};
     copy_items(&(struct copy){.out = &salvage}, file, by_leaves);
     bool is_complete = salvage.conf != NULL && salvage.lost.count == 0;
     table_salvage_clear(&salvage);
@@ -480,7 +480,7 @@ static bool finds_all(const struct lmdb_file *file, bool by_leaves)
 enum tl_err table_salvage(const char *dir, raft_group group, const char *copy_dir,
                           struct table_salvage *out_salvage, struct tl_fault *out_fault)
 {
-    *out_salvage = (struct table_salvage){.conf = NULL};
+    *out_salvage = (struct table_salvage){};
     struct lmdb_file file;
     enum tl_err err = lmdb_file_open(dir, group, &file, out_fault);
     if (err != TL_OK) return err;

@@ -323,7 +323,7 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
     if (walk->is_cut) return false;
 
     /* Only the size of a row has been checked. The other items are small. */
-    struct row_header header = {0};
+    struct row_header header = {};
     bool is_row = env_key_has_row(env_key) && row_decode(value, true, &header) == TL_OK;
     bool is_whole = is_row && value.count <= value_bytes_max_of(range);
     if (is_whole) touch(value);
@@ -352,7 +352,7 @@ static void read_range(struct prefetch *prefetch, struct prefetch_range range)
 static bool read_key(struct prefetch *prefetch, const struct task *task, bool defers_large)
 {
     struct bytes env_key = task->range.start;
-    struct row_header header = {0};
+    struct row_header header = {};
     struct bytes value;
     add_versions(prefetch, env_key, false);
     if (!env_key_has_row(env_key)) {

@@ -189,7 +189,7 @@ static bool list_lease(void *context, struct bytes env_key, struct bytes value)
         return false;
     if (id == walk->id) return true;
 
-    struct lease lease = {.deadline_us = 0};
+    struct lease lease = {};
     if (key.count == 0 && value.data != NULL) walk->err = lease_decode(env_key, value, &lease);
     if (walk->err != TL_OK) return false;
     walk->listed->count = 0;
@@ -252,7 +252,7 @@ static bool emit_row(struct walk_state *state, struct bytes key, struct bytes ro
         state->err = scan_find_ttl(state->reader, page->lease_time_us, &header, NULL);
     }
     if (state->err != TL_OK) return false;
-    struct bytes value = {0};
+    struct bytes value = {};
     bool is_large = page->value_bytes_max > 0 && header.value_bytes > page->value_bytes_max;
     if (!page->has_no_values && !is_large) {
         value = row_value(row, &header);
@@ -274,7 +274,7 @@ static void emit_folder(struct walk_state *state, struct bytes folder)
     state->bytes += folder.count;
     set_next(page, folder);
     page->row = bytes_make(folder.data, 0);
-    page->on_row(page->context, folder, &(struct row_header){.revision = 0}, page->row);
+    page->on_row(page->context, folder, &(struct row_header){}, page->row);
     page->rows_count++;
 }
 

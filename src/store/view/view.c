@@ -58,7 +58,7 @@
 /* The shared state of one reader. Each slot has a cache line of its own, so that readers on
  * different cores do not contend for it. */
 struct slot {
-    _Alignas(CACHE_LINE_BYTES) _Atomic(struct view *) pinned;
+    alignas(CACHE_LINE_BYTES) _Atomic(struct view *) pinned;
     /* the idle table reader; NULL while in use or after reclaim_readers() */
     _Atomic(struct table_reader *) idle;
     atomic_bool is_taken;

@@ -47,7 +47,7 @@ enum tl_err view_count(struct view_reader *reader, struct view_count *count,
         end = env_key_make(ENV_KEY_ROW, count->last, end_space);
         end_space[end.count++] = 0;
     }
-    struct row_changes changes = {.rows_added = 0};
+    struct row_changes changes = {};
     if (!add_changes(reader, table.after, end, &changes)) return TL_ERR_NOT_FOUND;
 
     /* Only a damaged table can lack the rows that the memtables have deleted. */

@@ -35,8 +35,7 @@ void views_kv_table_closed(struct views *views);
 
 /* Creates a table reader without read-ahead, which would cost system calls even if all pages are in
  * memory. Long walks over views are prefetched instead (prefetch.h). */
-TL_MUST_CHECK enum tl_err view_table_reader_create(struct table *table,
-                                                   struct table_reader **out_reader);
+enum tl_err view_table_reader_create(struct table *table, struct table_reader **out_reader);
 
 /* These functions return the state of a read, between view_begin() and view_end(). */
 const struct view *view_reader_view(const struct view_reader *reader);
@@ -46,10 +45,9 @@ raft_index view_reader_table_index(const struct view_reader *reader);
 uint64_t view_reader_table_revision(const struct view_reader *reader);
 
 /* Implements view_walk() for the versions up to `at`, over a transaction that has begun. */
-TL_MUST_CHECK enum tl_err view_walk_at(const struct view *view, struct table_reader *table,
-                                       raft_index at, struct bytes start, bool is_reverse,
-                                       view_on_item on_item, void *context,
-                                       struct tl_fault *out_fault);
+enum tl_err view_walk_at(const struct view *view, struct table_reader *table, raft_index at,
+                         struct bytes start, bool is_reverse, view_on_item on_item, void *context,
+                         struct tl_fault *out_fault);
 
 /* The keys that a scan walks before each view_count(), which costs as much as about that many. */
 #define VIEW_KEYS_BEFORE_COUNT 32u
@@ -71,8 +69,8 @@ struct view_count {
 /* Counts rows without visiting each, on the loop thread. Stops early as table_count() does. Returns
  * TL_ERR_NOT_FOUND if the caller has to walk the rows instead; other errors are those of
  * view_walk(). */
-TL_MUST_CHECK enum tl_err view_count(struct view_reader *reader, struct view_count *count,
-                                     struct tl_fault *out_fault);
+enum tl_err view_count(struct view_reader *reader, struct view_count *count,
+                       struct tl_fault *out_fault);
 
 /* Finds the newest version with index <= at in the view's memtables, starting with
  * memtables[first]. Returns false if none of them has the key. */

@@ -87,7 +87,7 @@ static bool derive_files(struct key_files *files, const struct secrets *secrets)
 bool key_files_write(const char *dir, struct key_files *out_files)
 {
     TL_ASSERT(dir[0] != '\0');
-    *out_files = (struct key_files){.ids_count = 0};
+    *out_files = (struct key_files){};
     if (!make_path(dir, KEY_FILE_SECRET, out_files->secret) ||
         !make_path(dir, KEY_FILE_CA, out_files->ca) ||
         !make_path(dir, KEY_FILE_TOKEN, out_files->token)) {
@@ -127,7 +127,7 @@ static void print_text(const struct key_files *files)
 {
     report_line("%s %s, for the nodes. Whoever has it owns the cluster.",
                 files->is_secret_new ? "Wrote" : "Kept", files->secret);
-    struct strbuf secrets = {.count = 0};
+    struct strbuf secrets = {};
     for (uint32_t i = 0; i < files->ids_count; i++) {
         strbuf_printf(&secrets, "%s the secret %s", i > 0 ? " and of" : "", files->ids[i]);
     }

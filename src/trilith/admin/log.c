@@ -121,7 +121,7 @@ static int verify_one(struct cli *cli)
     if (result == NULL) {
         code = cli_report(&response, status, "log verify");
     } else if (cli->format != CLI_FORMAT_JSON) {
-        struct checked node = {.client = NULL};
+        struct checked node = {};
         (void)snprintf(node.address, sizeof node.address, "%s", response.node);
         record_result(&node, result);
         print_checked(&node, 1);
@@ -251,7 +251,7 @@ static void compare(const struct cli *cli, struct checked *nodes, uint32_t nodes
 
     /* The hash of the last common entry covers all earlier entries, so one request per node is
      * enough. */
-    char hashes[NODES_MAX][HASH_TEXT_BYTES] = {{0}};
+    char hashes[NODES_MAX][HASH_TEXT_BYTES] = {};
     for (uint32_t i = 0; i < nodes_count; i++) {
         if (nodes[i].result == NULL || !nodes[i].is_intact) continue;
         if (!hash_at(cli, &nodes[i], comparison->last, hashes[i])) {
@@ -391,7 +391,7 @@ static int verify_cluster(struct cli *cli)
         return TRILITH_NOT_FOUND;
     }
 
-    struct comparison comparison = {.first = 0};
+    struct comparison comparison = {};
     compare(cli, nodes, nodes_count, &comparison);
     if (cli->format != CLI_FORMAT_JSON) {
         print_checked(nodes, nodes_count);

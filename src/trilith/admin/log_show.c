@@ -51,7 +51,7 @@ static void add_block(struct cli_table *table, const json_t *block)
     cli_table_set(table, row, 3, "%s", cli_json_text(block, "time"));
     const char *op = cli_json_text(operation, "op");
     cli_table_set_bytes(table, row, 4, op, strlen(op));
-    struct strbuf subject = {.count = 0};
+    struct strbuf subject = {};
     add_subject(&subject, operation);
     cli_table_set_bytes(table, row, 5, subject.data, subject.count);
     strbuf_clear(&subject);

@@ -14,8 +14,8 @@
 #define BLOCKED_PATH "/v1/blocked-names"
 #define PATH_BYTES (32u + 3 * TOKEN_NAME_BYTES_MAX)
 
-_Static_assert(CLI_GRANTS_MAX == TOKEN_GRANTS_MAX, "the command line takes what a token can have");
-_Static_assert(CLI_TOKEN_SECONDS_MAX == TOKEN_DURATION_S_MAX, "the same limit as the node");
+static_assert(CLI_GRANTS_MAX == TOKEN_GRANTS_MAX, "the command line takes what a token can have");
+static_assert(CLI_TOKEN_SECONDS_MAX == TOKEN_DURATION_S_MAX, "the same limit as the node");
 
 bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix, size_t bytes)
 {
@@ -55,7 +55,7 @@ static bool report_lagging(const json_t *root, const char *verb, const char *eff
 static void make_path(const char *collection, const char *name, const char *suffix,
                       char out_path[PATH_BYTES])
 {
-    struct strbuf escaped = {.count = 0};
+    struct strbuf escaped = {};
     strbuf_add_escaped(&escaped, bytes_of(name));
     (void)snprintf(out_path, PATH_BYTES, "%s/%s%s", collection, (const char *)escaped.data, suffix);
     strbuf_clear(&escaped);

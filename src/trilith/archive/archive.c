@@ -58,7 +58,7 @@ static bool copy_identity(struct cli_archive *options)
 
     FILE *in = strcmp(path, "-") == 0 ? stdin : fopen(path, "rbe");
     if (in == NULL) return report_errno(path);
-    struct strbuf content = {.count = 0};
+    struct strbuf content = {};
     bool is_read = config_file_load(in, &content) || report_errno(path);
     if (in != stdin) (void)fclose(in); /* The file was only read. */
     int copy = is_read ? copy_text(path, strbuf_bytes(&content)) : -1;

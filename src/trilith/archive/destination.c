@@ -94,7 +94,7 @@ json_t *destination_list(void *context, const char *folder)
     const struct stage remote = {.words = {"rclone", "lsf", "--format", "ps", "--separator", " ",
                                            locate(destination, folder)}};
     struct pipeline pipeline = {{choose(destination, directory_list, remote)}, .count = 1};
-    struct strbuf lines = {.count = 0};
+    struct strbuf lines = {};
     int code = run_short(destination, &pipeline, "the listing", &lines, LISTING_BYTES_MAX);
 
     bool is_listed = code == 0 || (code == RCLONE_NO_FOLDER && lines.count == 0) ||

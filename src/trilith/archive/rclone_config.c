@@ -84,7 +84,7 @@ static bool make_copy(struct rclone_config *config, const struct strbuf *content
 char *const *rclone_config_prepare(struct rclone_config *config)
 {
     const char *original = getenv("RCLONE_CONFIG");
-    struct strbuf content = {.count = 0};
+    struct strbuf content = {};
     struct hash128 hash;
     bool needs_copy = original != NULL && !is_replaceable(original) &&
                       settings_read_file(original, &content, &hash);

@@ -79,7 +79,7 @@ bool reader_fetch(struct archive_reader *reader, struct catalog_file *const *fil
     cli_remove_tree(reader->downloads);
     if (mkdir(reader->downloads, 0700) != 0) return report_errno(reader->downloads);
 
-    struct strbuf paths = {.count = 0};
+    struct strbuf paths = {};
     for (size_t i = 0; i < count; i++) {
         const struct catalog_file *file = files[i];
         if (file->manifest == NULL && file->manifest_bytes > 0 &&
@@ -205,7 +205,7 @@ static bool refuse_several(struct archive_reader *reader)
         if (!reader_open_history(reader, history)) return false;
         strbuf_printf(lines, "\n--cluster %s --timeline %u", history->cluster, history->timeline);
         catalog_list_recent(&reader->catalog);
-        plan_add_nearest(&reader->plan, &reader->catalog, &(struct plan_target){.path = NULL});
+        plan_add_nearest(&reader->plan, &reader->catalog, &(struct plan_target){});
     }
 
     const struct history *first = reader->histories, *last = first + reader->histories_count - 1;

@@ -73,7 +73,7 @@ static bool matches(const char *text, const char *pattern)
 
 bool settings_read_file(const char *path, struct strbuf *out_content, struct hash128 *out_hash)
 {
-    *out_hash = (struct hash128){.low = 0};
+    *out_hash = (struct hash128){};
     struct stat status;
     FILE *in = stat(path, &status) == 0 && S_ISREG(status.st_mode) ? fopen(path, "rbe") : NULL;
     if (in == NULL) return false;
@@ -94,7 +94,7 @@ static bool watch_file(struct settings *settings, const char *path, struct strbu
 bool settings_have_changed(const struct settings *settings)
 {
     for (uint32_t i = 0; i < settings->files_count; i++) {
-        struct strbuf content = {.count = 0};
+        struct strbuf content = {};
         struct hash128 hash;
         (void)settings_read_file(settings->files[i].path, &content, &hash);
         strbuf_clear(&content);
@@ -190,7 +190,7 @@ static bool export_file(struct settings *settings, const char *given_path)
     export(settings, "RCLONE_INPLACE", "true");
 
     const char *path = given_path != NULL ? given_path : DEFAULT_PATH;
-    struct strbuf content = {.count = 0};
+    struct strbuf content = {};
     bool is_ok = watch_file(settings, path, &content)
                      ? export_lines(settings, path, given_path != NULL, strbuf_bytes(&content))
                      : (given_path == NULL && access(path, F_OK) != 0) ||
@@ -274,7 +274,7 @@ static bool read_keys(struct settings *settings, bool is_signing)
 {
     const char *name = is_signing ? "BACKUP_SIGNING_KEY" : "BACKUP_PUBLIC_KEYS";
     if (value_of(name)[0] == '\0' || (is_signing && settings->ends_signatures)) return true;
-    struct strbuf content = {.count = 0};
+    struct strbuf content = {};
     bool is_read = watch_file(settings, value_of(name), &content);
     utf8_replace_lone_returns((char *)content.data, content.count);
     struct bytes text = strbuf_bytes(&content);
@@ -342,5 +342,5 @@ void settings_clear(struct settings *settings)
     json_decref(settings->exported);
     manifest_keys_clear(&settings->keys);
     free(settings->recipients_text);
-    *settings = (struct settings){.exported = NULL};
+    *settings = (struct settings){};
 }

@@ -137,7 +137,7 @@ static void open_segment(struct archiver *archiver)
     memcpy(span->from, span->to, sizeof span->from);
     span->time_ms = span->revision = 0;
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
-        archiver->segment.parts[group] = (struct segment_part){.entries.count = 0};
+        archiver->segment.parts[group] = (struct segment_part){};
         strbuf_clear(&archiver->groups[group].entries);
     }
     archiver->entries_bytes = 0;
@@ -423,7 +423,7 @@ static int make_backup(void *context)
 static void stop_backup(struct service *service)
 {
     pipeline_stop(&service->backup);
-    service->backup = (struct pipeline){.count = 0};
+    service->backup = (struct pipeline){};
 }
 
 /* Returns whether the backup has just ended, after it had the claim. */
@@ -520,7 +520,7 @@ static void store_point(struct archiver *archiver)
 
 static struct round run_round(struct archiver *archiver)
 {
-    struct round round = {.has_failed = false};
+    struct round round = {};
     for (raft_group group = 0; group < archiver->segment.span.groups_count; group++)
         round.has_failed |= archiver->has_gap || !read_group(archiver, group, &round);
 

@@ -129,7 +129,7 @@ static bool parse_page(struct bytes body, raft_group group, raft_index from, uin
 static bool read_clock(struct log_source *source, uint64_t *out_time_ms)
 {
     struct trilith_response kept = source->response;
-    source->response = (struct trilith_response){.http_status = 0};
+    source->response = (struct trilith_response){};
     *out_time_ms = 0;
     for (size_t i = 0; i < source->survey.members_count && *out_time_ms == 0; i++) {
         struct log_member *member = &source->members[i];
@@ -237,7 +237,7 @@ static bool create_checkpoint(struct log_source *source, struct log_span *point)
 
 bool log_source_find_point(struct log_source *source, struct log_span *out_point)
 {
-    *out_point = (struct log_span){.time_ms = 0};
+    *out_point = (struct log_span){};
     struct log_page page;
     if (source->groups_count > 2) {
         if (!create_checkpoint(source, out_point)) return false;

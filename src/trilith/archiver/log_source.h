@@ -39,9 +39,8 @@ struct log_page {
 /* Reads up to `limit` entries from the index `from` on, or only the head if `from` is 0. Returns
  * TL_ERR_COMPACTED if some replica no longer has the entry and none has sent it, and
  * TL_ERR_NO_QUORUM after any other failure, which includes that no member is sure of the time. */
-TL_MUST_CHECK enum tl_err log_source_read(struct log_source *source, raft_group group,
-                                          raft_index from, uint32_t limit,
-                                          struct log_page *out_page);
+enum tl_err log_source_read(struct log_source *source, raft_group group, raft_index from,
+                            uint32_t limit, struct log_page *out_page);
 
 /* Returns whether a read that has just returned TL_ERR_COMPACTED should be repeated later, because
  * a replica that is unavailable may have the entry. Returns false after a minute of that. */

@@ -17,7 +17,7 @@
 static void delete_batch(struct writer *writer, struct catalog_files *batch)
 {
     struct destination *destination = &writer->destination;
-    struct strbuf paths = {.count = 0};
+    struct strbuf paths = {};
     for (size_t i = 0; i < batch->count; i++) strbuf_printf(&paths, "%s\n", batch->all[i]->path);
     char folder[FILE_PATH_BYTES] = "";
     const char *first = batch->all[0]->path;
@@ -58,7 +58,7 @@ static bool can_delete(struct writer *writer)
 
 static void delete_selected(struct writer *writer, const struct catalog_files *files)
 {
-    struct catalog_files batch = {.count = 0};
+    struct catalog_files batch = {};
     for (size_t i = 0; i <= files->count; i++) {
         struct catalog_file *file = i < files->count ? files->all[i] : NULL;
         if (batch.count > 0 && (file == NULL || batch.count == DELETIONS_MAX ||
@@ -136,7 +136,7 @@ static int write_backup(void *context)
 static void record_backup(struct writer *writer, const struct upload *upload, uint64_t duration_ms,
                           bool is_restorable)
 {
-    struct strbuf location = {.count = 0};
+    struct strbuf location = {};
     strbuf_printf(&location, "%s%s", writer->destination.base, upload->path);
     report_line("Stored %s (%" PRIu64 " bytes).", (const char *)location.data, upload->bytes);
 

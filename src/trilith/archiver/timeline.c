@@ -28,7 +28,7 @@ uint32_t writer_recorded_backup(const struct writer *writer, struct file_name *o
     const char *folder = slash != NULL ? memrchr(path, '/', (size_t)(slash - path)) : NULL;
     if (folder != NULL && file_name_parse(slash + 1, out_name))
         return (uint32_t)strtoul(folder + 1, NULL, 10);
-    *out_name = (struct file_name){.id = 0};
+    *out_name = (struct file_name){};
     return 0;
 }
 
@@ -294,7 +294,7 @@ bool writer_find_timeline(struct writer *writer)
 bool writer_sees_others(const struct writer *writer)
 {
     const struct catalog *known = &writer->catalog;
-    struct catalog present = {.timeline = 0};
+    struct catalog present = {};
     catalog_open(&present, &known->source, known->cluster, known->timeline);
     bool has_changed = !present.has_failed && present.writers_sum != known->writers_sum;
     catalog_close(&present);
@@ -303,8 +303,8 @@ bool writer_sees_others(const struct writer *writer)
 
 bool writer_check_newest(struct writer *writer)
 {
-    struct plan plan = {.backup = NULL};
-    bool is_made = plan_make(&plan, &writer->catalog, &(struct plan_target){.path = NULL});
+    struct plan plan = {};
+    bool is_made = plan_make(&plan, &writer->catalog, &(struct plan_target){});
     if (!is_made)
         report_warning("a restore of the newest state would fail: %s",
                        (const char *)plan.error.data);

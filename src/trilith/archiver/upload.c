@@ -90,7 +90,7 @@ static int verify_stream(void *context)
 
 static void maybe_add_encryption(struct pipeline *pipeline, const struct settings *settings)
 {
-    _Static_assert(2 + 2 * SETTINGS_RECIPIENTS_MAX <= STAGE_WORDS_MAX, "all recipients fit");
+    static_assert(2 + 2 * SETTINGS_RECIPIENTS_MAX <= STAGE_WORDS_MAX, "all recipients fit");
     struct stage stage = {.words = {"age"}};
     for (uint32_t i = 0; i < settings->recipients_count; i++) {
         stage.words[1 + 2 * i] = "--recipient";
@@ -133,7 +133,7 @@ static bool store_manifest(struct writer *writer, const struct upload *upload,
     manifest.recipients = writer->settings->recipients_hash;
     memcpy(manifest.sha256, findings->sent.sha256, sizeof manifest.sha256);
     memcpy(manifest.host, writer->host, sizeof manifest.host);
-    struct strbuf file = {.count = 0};
+    struct strbuf file = {};
     manifest_encode(&manifest, &writer->settings->keys, &file);
 
     char path[FILE_PATH_BYTES + sizeof MANIFEST_SUFFIX];
@@ -174,7 +174,7 @@ static void discard(const struct writer *writer, const struct upload *upload)
     uint64_t deadline_ms = 0;
     destination.supervisor = (struct supervisor){
         .stall_ms = DISCARD_STALL_MS, .on_tick = on_discard_tick, .context = &deadline_ms};
-    struct strbuf paths = {.count = 0};
+    struct strbuf paths = {};
     strbuf_printf(&paths, "%s" MANIFEST_SUFFIX "\n%s\n", upload->path, upload->path);
     (void)destination_remove(&destination, strbuf_bytes(&paths));
     strbuf_clear(&paths);

@@ -92,7 +92,7 @@ static int save(struct cli *cli, struct source *source, const char *path)
      * process. */
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGXFSZ, SIG_IGN);
-    struct backup_output output = {.writer = NULL};
+    struct backup_output output = {};
     if (!output_file_open(&output.file, "backup", path)) return TRILITH_ERROR;
 
     int code = source_save(cli, source, &output);

@@ -61,7 +61,7 @@ void backup_tokens_clear(struct backup_tokens *tokens)
         free(tokens->all[i].token);
     }
     free(tokens->all);
-    *tokens = (struct backup_tokens){.count = 0};
+    *tokens = (struct backup_tokens){};
 }
 
 /* ---- descriptions ---- */

@@ -132,7 +132,7 @@ static bool read_new_node(struct recover *recover)
 {
     const char *dir = data_dir_path(recover->dir);
     struct data_dir_table table;
-    struct replay_result result = {.placement = NULL};
+    struct replay_result result = {};
     uint32_t tables_count;
     if (data_dir_tables(recover->dir, &table, 1, &tables_count, &result.fault) != TL_OK)
         return report_fault(&result.fault);

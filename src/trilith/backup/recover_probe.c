@@ -27,7 +27,7 @@ static int respond(void *context)
                          "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n"
                          "Content-Type: application/json\r\nContent-Length: %zu\r\n\r\n%s",
                          strlen(responder->body), responder->body);
-    int connections[CONNECTIONS_MAX] = {0};
+    int connections[CONNECTIONS_MAX] = {};
     for (size_t i = 0;; i = (i + 1) % CONNECTIONS_MAX) {
         if (connections[i] > 0) (void)close(connections[i]);
         connections[i] = accept(STDIN_FILENO, NULL, NULL);

@@ -27,7 +27,7 @@
 #define REQUESTS_MAX 8u
 #define READY_REQUEST_MS 1000u
 #define PATH_BYTES 64u
-_Static_assert(SOURCES_MAX <= BACKUP_INPUTS_MAX, "each source can be an input");
+static_assert(SOURCES_MAX <= BACKUP_INPUTS_MAX, "each source can be an input");
 
 /* The body of one request that sends rows. */
 struct batch {
@@ -310,7 +310,7 @@ static void record_failure(struct restore *restore, const struct trilith_respons
 static json_t *post(struct restore *restore, struct trilith_client *client, const char *path,
                     const char *content_type, struct bytes body, uint64_t *out_time_us)
 {
-    const struct trilith_header headers[] = {{"Content-Type", content_type}, {0}};
+    const struct trilith_header headers[] = {{"Content-Type", content_type}, {}};
     uint64_t deadline_ms = clock_monotonic_ms() + restore->cli->timeout_ms;
 
     /* Every request of a restore is idempotent, so it may be repeated after an unknown outcome. */
@@ -422,7 +422,7 @@ static bool send_token(struct restore *restore, struct trilith_client *client,
 {
     static const char *const params[ACCESS_KINDS_COUNT] = {
         [ACCESS_BLOCKED] = "blocked", [ACCESS_ROLE] = "role", [ACCESS_TOKEN] = "name"};
-    struct strbuf path = {.count = 0};
+    struct strbuf path = {};
     strbuf_printf(&path, "/v1/restore/token?%s=", params[row->kind]);
     strbuf_add_escaped(&path, bytes_of(row->name));
     json_t *root = post(restore, client, (const char *)path.data, "application/octet-stream",
@@ -712,7 +712,7 @@ static void maybe_add_record(struct restore *restore, const struct backup_item *
 static void list_older(struct restore *restore, const struct backup_input *input,
                        const struct backup_item *item)
 {
-    struct key_ranges key = {.count = 0};
+    struct key_ranges key = {};
     key_ranges_add_key(&key, item->env_key);
     if (restore->cli->format == CLI_FORMAT_JSON) {
         backup_append_ranges(restore->older_keys, item->group, &key);

@@ -72,7 +72,7 @@ int cli_verify(struct cli *cli)
     struct source *source = &sources.all[0];
     source->is_verified = true;
 
-    struct verification verification = {.tokens = {.count = 0}};
+    struct verification verification = {};
     struct backup_input *input = &verification.input;
     int code = source_open(cli, source, input);
     bool is_intact =

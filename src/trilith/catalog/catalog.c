@@ -112,7 +112,7 @@ static void supersede_duplicates(struct catalog *catalog)
 
 static void link_segments(struct catalog *catalog)
 {
-    struct catalog_files *segments = &catalog->segments, by_id = {.count = 0};
+    struct catalog_files *segments = &catalog->segments, by_id = {};
     sort_files(segments, compare_files);
     for (size_t i = 0; i < segments->count; i++) catalog_files_add(&by_id, segments->all[i]);
     sort_files(&by_id, compare_ids);
@@ -333,7 +333,7 @@ void catalog_close(struct catalog *catalog)
     free_files(&catalog->incomplete);
     free(catalog->days);
     strbuf_clear(&catalog->tenures);
-    *catalog = (struct catalog){.timeline = 0};
+    *catalog = (struct catalog){};
 }
 
 void catalog_list_days(struct catalog *catalog, size_t begin, size_t end)
@@ -391,7 +391,7 @@ bool catalog_check(struct catalog *catalog, struct catalog_file *file)
     if (catalog->has_failed || file->defect != NULL) return false;
     if (file->manifest != NULL) return true;
 
-    struct strbuf content = {.count = 0};
+    struct strbuf content = {};
     char path[FILE_PATH_BYTES + sizeof MANIFEST_SUFFIX];
     (void)snprintf(path, sizeof path, "%s" MANIFEST_SUFFIX, file->path);
     if (file->manifest_bytes == 0) {

@@ -25,7 +25,7 @@ static struct time_text format_time(const char *format, uint64_t time_ms)
 {
     struct time_text result;
     time_t seconds = (time_t)(time_ms / 1000u);
-    struct tm time = {.tm_sec = 0};
+    struct tm time = {};
     (void)gmtime_r(&seconds, &time); /* The year of 64 bits of milliseconds fits into an int. */
     size_t count = strftime(result.text, sizeof result.text, format, &time);
     (void)snprintf(result.text + count, sizeof result.text - count, ".%03uZ",
@@ -49,7 +49,7 @@ static bool skip_text(const char **at, const char *text)
 
 static bool parse_time(const char **at, const char *format, uint64_t *out_time_ms)
 {
-    struct tm time = {.tm_sec = 0};
+    struct tm time = {};
     *at = strptime(*at, format, &time);
     if (*at == NULL || time.tm_year < 70) return false;
     *out_time_ms = (uint64_t)timegm(&time) * 1000u;

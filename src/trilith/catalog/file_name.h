@@ -8,7 +8,6 @@
 #ifndef TRILITH_FILE_NAME_H
 #define TRILITH_FILE_NAME_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define FILE_NAME_BYTES 176u

@@ -33,7 +33,7 @@ bool manifest_keys_read(struct manifest_keys *keys, FILE *in, bool is_signing)
 void manifest_keys_clear(struct manifest_keys *keys)
 {
     for (uint32_t i = 0; i < keys->count; i++) EVP_PKEY_free(keys->all[i]);
-    *keys = (struct manifest_keys){.count = 0};
+    *keys = (struct manifest_keys){};
 }
 
 static void sign(EVP_PKEY *key, struct bytes message, uint8_t out_signature[SIGNATURE_BYTES])
@@ -174,7 +174,7 @@ static const char *check_signature(struct bytes file, struct reader *reader,
 const char *manifest_decode(struct bytes file, const struct manifest_keys *keys,
                             struct manifest *out_manifest)
 {
-    *out_manifest = (struct manifest){.bytes = 0};
+    *out_manifest = (struct manifest){};
     const uint8_t *newline = file.count > 0 ? memchr(file.data, '\n', file.count) : NULL;
     if (newline == NULL) return DAMAGED;
     struct reader reader = reader_make(file);

@@ -19,7 +19,7 @@ void plan_clear(struct plan *plan)
 {
     free(plan->segments.all);
     strbuf_clear(&plan->error);
-    *plan = (struct plan){.backup = NULL};
+    *plan = (struct plan){};
 }
 
 /* Replaces the plan's error by a sentence, whose subject is the file unless that is NULL. Returns

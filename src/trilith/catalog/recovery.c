@@ -11,8 +11,7 @@
 
 #define MEMTABLES_BYTES_MAX (192u * 1024u * 1024u) /* the total for all groups */
 
-__attribute__((format(printf, 2, 3))) static bool fail(struct recovery *recovery,
-                                                       const char *format, ...)
+[[gnu::format(printf, 2, 3)]] static bool fail(struct recovery *recovery, const char *format, ...)
 {
     va_list args;
     va_start(args, format);

@@ -104,7 +104,7 @@ static const struct catalog_file *select_backups(struct catalog *catalog,
     /* A backup with a defect displaces no other backup. It is kept as long as an intact backup
      * would be, because it may only be from before the signatures. */
     (void)apply_rules(catalog, all, retention);
-    struct catalog_files intact = {.count = 0};
+    struct catalog_files intact = {};
     const struct catalog_file *base = NULL;
     do {
         intact.count = 0;

@@ -99,7 +99,7 @@ static const char *decode(struct bytes file, struct segment *out_segment)
 
 const char *segment_read(FILE *in, struct segment *out_segment, struct buf **out_file)
 {
-    *out_segment = (struct segment){.span.groups_count = 0};
+    *out_segment = (struct segment){};
     *out_file = NULL;
     uint8_t prefix[PREFIX_BYTES];
     if (fread(prefix, sizeof prefix, 1, in) != 1) return "the file is truncated";

@@ -130,7 +130,7 @@ static bool is_involved(const struct check *check, uint32_t id)
 /* Returns the voters in a group's entry, as positions in the survey. */
 static struct voters read_voters(const struct cli_survey *survey, const json_t *group)
 {
-    struct voters voters = {0};
+    struct voters voters = {};
     for (uint32_t half = 0; half < 2; half++) {
         const json_t *addresses = json_object_get(group, half == 0 ? "voters" : "outgoing");
         for (uint32_t i = 0; i < TL_MIN(survey->members_count, CLUSTER_MEMBERS_MAX); i++) {
@@ -150,7 +150,7 @@ static enum obstacle check_voters(struct check *check, const struct cli_member *
                                   struct voters voters)
 {
     const struct cli_member *members = check->survey.members;
-    struct member_set all = voters_all(&voters), staying = {0}, counted = {0};
+    struct member_set all = voters_all(&voters), staying = {}, counted = {};
     MEMBER_SET_FOR_EACH (i, all) {
         if (!is_stopped(check, members[i].address)) member_set_add(&staying, i);
     }

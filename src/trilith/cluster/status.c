@@ -22,7 +22,7 @@ struct notes {
     size_t count;
 };
 
-__attribute__((format(printf, 2, 3))) static void note(struct notes *notes, const char *format, ...)
+[[gnu::format(printf, 2, 3)]] static void note(struct notes *notes, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -668,7 +668,7 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
     static struct cli_table table;
     bool is_sharded = cli_is_sharded(cluster), is_summary = cli->options->group < 0;
     cli_table_begin(&table, heads[is_summary ? is_sharded : 2], is_summary ? 7 : 8);
-    struct notes notes = {.count = 0};
+    struct notes notes = {};
     if (cli_has_zones(cluster)) cli_table_set(&table, 0, table.columns_count, "ZONE");
 
     bool is_brief = is_summary && is_sharded && cli_is_large(cluster) && !cli->options->is_all;

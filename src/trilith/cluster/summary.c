@@ -127,7 +127,7 @@ void cli_print_zones(const struct cli_survey *survey)
     cli_table_begin(&table, heads, TL_COUNT_OF(heads));
 
     for (const json_t *first = NULL; (first = find_next_zone(survey, first)) != NULL;) {
-        struct zone_totals totals = {.nodes_count = 0};
+        struct zone_totals totals = {};
         for (size_t i = 0; i < survey->members_count; i++) {
             const struct cli_member *member = &survey->members[i];
             if (strcmp(cli_zone_of(member->entry), cli_zone_of(first)) == 0)

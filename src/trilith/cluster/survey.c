@@ -407,7 +407,7 @@ static void correct_advice(const struct cli *cli, struct cli_survey *survey)
 
 int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_survey)
 {
-    *out_survey = (struct cli_survey){.cluster = NULL};
+    *out_survey = (struct cli_survey){};
     json_t *nodes = json_object();
     int code = ask_endpoints(cli, verb, nodes);
     if (code == TRILITH_OK) code = ask_cluster(cli, verb, nodes, &out_survey->cluster);
@@ -439,7 +439,7 @@ void cli_survey_end(struct cli_survey *survey)
     for (size_t i = 0; i < survey->members_count; i++) clear_member(&survey->members[i]);
     free(survey->members);
     json_decref(survey->cluster);
-    *survey = (struct cli_survey){.cluster = NULL};
+    *survey = (struct cli_survey){};
 }
 
 /* A new store at the member's address is not an error unless it belongs to another cluster, because

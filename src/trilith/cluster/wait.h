@@ -46,6 +46,6 @@ int wait_for_change(struct wait *wait, struct json_t *report, wait_judge judge,
 /* Returns whether all members that are up have the placement, and no tablet is moving. */
 bool wait_is_settled(const struct wait *wait);
 /* Prints a reason for waiting, if the change is slow and the reason has not been printed yet. */
-__attribute__((format(printf, 2, 3))) void wait_explain(struct wait *wait, const char *format, ...);
+[[gnu::format(printf, 2, 3)]] void wait_explain(struct wait *wait, const char *format, ...);
 
 #endif

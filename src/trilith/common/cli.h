@@ -313,8 +313,7 @@ int cli_run_child(void (*run)(void *context), void *context);
 bool cli_read_yes(void);
 /* Asks whether data may be destroyed, but only on a terminal and without --yes. Returns false if
  * the user does not agree. */
-__attribute__((format(printf, 2, 3))) bool cli_confirm(const struct cli *cli, const char *format,
-                                                       ...);
+[[gnu::format(printf, 2, 3)]] bool cli_confirm(const struct cli *cli, const char *format, ...);
 
 /* ---- output ---- */
 
@@ -335,8 +334,8 @@ struct cli_table {
     size_t widths[CLI_TABLE_COLUMNS_MAX];
     char cells[CLI_TABLE_ROWS_MAX][CLI_TABLE_COLUMNS_MAX][CLI_TABLE_CELL_BYTES_MAX];
 };
-__attribute__((format(printf, 4, 5))) void cli_table_set(struct cli_table *table, uint32_t row,
-                                                         uint32_t column, const char *format, ...);
+[[gnu::format(printf, 4, 5)]] void cli_table_set(struct cli_table *table, uint32_t row,
+                                                 uint32_t column, const char *format, ...);
 /* Returns the byte at `at` of a UTF-8 text, or a dot if the byte belongs to a control character
  * that a terminal would interpret: C0, DEL or C1 (c2 80 to c2 9f). */
 char cli_plain_byte(const uint8_t *text, size_t count, size_t at);

@@ -47,7 +47,7 @@ static bool choose_endpoints(struct cli *cli, bool has_ca, struct node_config *c
             config->endpoints.count > 0 ? (const char *)config->endpoints.data : DEFAULT_ENDPOINT;
     }
 
-    struct strbuf endpoints = {.count = 0};
+    struct strbuf endpoints = {};
     const char *mistake = endpoints_parse(given, has_ca, &endpoints);
     cli->endpoints = cli->own_endpoints = (char *)endpoints.data;
     if (mistake != NULL) (void)fprintf(stderr, "trilith: endpoints: %s\n", mistake);

@@ -8,8 +8,6 @@
 #ifndef TRILITH_INIT_PROCESS_H
 #define TRILITH_INIT_PROCESS_H
 
-#include <stdbool.h>
-
 /* Does nothing unless the caller is process 1. Otherwise returns in a child, while process 1
  * forwards signals to that child, and exits with its exit code, or with 128 plus its fatal signal.
  * Returns false with errno set if there can be no child. */

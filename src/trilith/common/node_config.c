@@ -20,8 +20,8 @@
 #include "trilith/base/variables.h"
 #include "trilith/client/client_credentials.h"
 
-__attribute__((format(printf, 2, 3))) static bool refuse(const struct node_config *config,
-                                                         const char *format, ...)
+[[gnu::format(printf, 2, 3)]] static bool refuse(const struct node_config *config,
+                                                 const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -64,7 +64,7 @@ static bool apply_line(struct node_config *config, struct config_file *file)
 
 static bool parse_file(struct node_config *config, FILE *in)
 {
-    struct strbuf content = {.count = 0};
+    struct strbuf content = {};
     bool is_ok = config_file_load(in, &content) || refuse(config, "%s", strerror(errno));
 
     struct config_file file;
@@ -196,7 +196,7 @@ static bool is_same_cluster(const struct node_config *a, const struct node_confi
  * the same cluster, because the order of the names must not decide where a command is executed. */
 static bool read_instances(struct node_config *config)
 {
-    glob_t files = {.gl_pathc = 0};
+    glob_t files = {};
     size_t count = glob(NODE_CONFIG_INSTANCES, 0, NULL, &files) == 0 ? files.gl_pathc : 0;
     struct node_config other = {.path = ""};
     bool is_ok = true;

@@ -84,7 +84,7 @@ void cli_table_set_bytes(struct cli_table *table, uint32_t row, uint32_t column,
 
 void cli_table_begin(struct cli_table *table, const char *const *heads, uint32_t heads_count)
 {
-    *table = (struct cli_table){.rows_count = 0};
+    *table = (struct cli_table){};
     for (uint32_t i = 0; i < heads_count; i++) cli_table_set(table, 0, i, "%s", heads[i]);
 }
 
@@ -109,7 +109,7 @@ uint32_t cli_table_next_row(struct cli_table *table)
     return table->rows_count;
 }
 
-const struct trilith_header cli_json_headers[] = {{"Content-Type", "application/json"}, {0}};
+const struct trilith_header cli_json_headers[] = {{"Content-Type", "application/json"}, {}};
 
 json_t *cli_parse_items(const struct trilith_response *response)
 {

@@ -12,7 +12,6 @@
 #define TRILITH_OUTPUT_FILE_H
 
 #include <limits.h>
-#include <stdbool.h>
 #include <stdio.h>
 
 #include "temporary.h"

@@ -63,8 +63,8 @@ const char *report_verb(void)
 }
 
 /* Prints a message, which names the verb unless `label` is NULL. */
-__attribute__((format(printf, 3, 0))) static void print(FILE *out, const char *label,
-                                                        const char *format, va_list args)
+[[gnu::format(printf, 3, 0)]] static void print(FILE *out, const char *label, const char *format,
+                                                va_list args)
 {
     char *message;
     if (vasprintf(&message, format, args) < 0) abort();

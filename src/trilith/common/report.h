@@ -7,8 +7,6 @@
 #ifndef TRILITH_REPORT_H
 #define TRILITH_REPORT_H
 
-#include <stdbool.h>
-
 struct tl_fault;
 
 /* Replaces `stderr` with a stream that masks control characters and invalid UTF-8, so that no key,
@@ -22,13 +20,13 @@ void report_begin(const char *verb, bool is_json);
 const char *report_verb(void);
 
 /* Prints an error on standard error, and returns false. */
-__attribute__((format(printf, 1, 2))) bool report_error(const char *format, ...);
+[[gnu::format(printf, 1, 2)]] bool report_error(const char *format, ...);
 /* Prints the subject and the text of errno as an error, and returns false. */
 bool report_errno(const char *subject);
 /* Prints the file and the reason of a fault as an error, and returns false. */
 bool report_fault(const struct tl_fault *fault);
-__attribute__((format(printf, 1, 2))) void report_warning(const char *format, ...);
+[[gnu::format(printf, 1, 2)]] void report_warning(const char *format, ...);
 /* Prints a line at once: on standard output, or on standard error if the output is JSON. */
-__attribute__((format(printf, 1, 2))) void report_line(const char *format, ...);
+[[gnu::format(printf, 1, 2)]] void report_line(const char *format, ...);
 
 #endif

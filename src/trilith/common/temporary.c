@@ -182,7 +182,7 @@ bool temporary_folder_create(struct temporary_folder *out_folder, const char *di
 }
 
 /* Waits until the run has released its lock, and removes what it has left. */
-_Noreturn static void guard(const char *lock_path)
+[[noreturn]] static void guard(const char *lock_path)
 {
     sigset_t signals;
     (void)sigfillset(&signals);

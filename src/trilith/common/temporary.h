@@ -12,7 +12,6 @@
 #define TRILITH_TEMPORARY_H
 
 #include <limits.h>
-#include <stdbool.h>
 
 /* Sets TMPDIR to a writable directory if it is not set and /tmp is not writable, as in a container
  * with a read-only root. The programs that a verb starts then find that directory too. */

@@ -3,7 +3,6 @@
 #include "timestamp.h"
 
 #include <ctype.h>
-#include <stdbool.h>
 #include <string.h>
 #include <time.h>
 
@@ -152,7 +151,7 @@ static bool convert_local(const struct tm *parts, int64_t *out_s)
 static enum timestamp_result parse_calendar(const char *at, time_t now_s, int64_t *out_s,
                                             int64_t *out_ms)
 {
-    struct tm parts = {.tm_sec = 0};
+    struct tm parts = {};
     bool has_date = read_date(&at, &parts);
     bool is_yesterday = !has_date && skip_text(&at, "yesterday");
     if (!has_date && !is_yesterday) (void)skip_text(&at, "today");

@@ -12,7 +12,6 @@
 #ifndef TRILITH_TIMESTAMP_H
 #define TRILITH_TIMESTAMP_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 enum timestamp_result {

@@ -68,7 +68,7 @@ static const char *find_obstacle(const struct prefix_item *item, const char *nam
 /* Reports a key, and returns whether further keys should be checked. */
 static bool refuse(struct environment *environment, struct bytes name, const char *obstacle)
 {
-    struct strbuf key = {.count = 0};
+    struct strbuf key = {};
     prefix_quote_key(environment->prefix, name, &key);
     (void)report_error("the key %s %s", (const char *)key.data, obstacle);
     strbuf_clear(&key);
@@ -81,7 +81,7 @@ static bool add_variable(void *context, const struct prefix_item *item)
     struct environment *environment = context;
     if (prefix_is_marker(item->name)) return true;
 
-    struct strbuf variable = {.count = 0};
+    struct strbuf variable = {};
     strbuf_add(&variable, item->name);
     const char *obstacle = find_obstacle(item, variable.count > 0 ? (char *)variable.data : "");
     if (obstacle != NULL) {

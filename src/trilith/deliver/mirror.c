@@ -131,7 +131,7 @@ static bool on_line(void *context, const struct trilith_watch_line *line)
         mirror->read.due_ms = 0;
         mirror->publish.due_ms = NEVER;
     } else {
-        mirror->publish = (struct schedule){.due_ms = 0};
+        mirror->publish = (struct schedule){};
     }
     return false;
 }
@@ -205,11 +205,11 @@ static int read_prefix(struct mirror *mirror)
     enum trilith_status status = read_tree(mirror, &response);
     if (status == TRILITH_OK) {
         mirror->read.due_ms = NEVER;
-        mirror->publish = (struct schedule){.due_ms = 0};
+        mirror->publish = (struct schedule){};
     } else {
         /* All outages count as one cause, because their messages vary from node to node. */
         bool is_outage = status == TRILITH_UNAVAILABLE;
-        struct strbuf error = {.count = 0};
+        struct strbuf error = {};
         strbuf_printf(&error, "%s cannot be read: %s", mirror->dir.prefix, response.message);
         report_trouble(mirror, bytes_of(is_outage ? "outage" : response.message), &error);
         schedule_retry(&mirror->read, is_outage ? OUTAGE_PAUSE_MS_MAX : ERROR_PAUSE_MS_MAX);
@@ -231,7 +231,7 @@ static bool publish(struct mirror *mirror)
 {
     struct mirror_dir *dir = &mirror->dir;
     unsigned long long previous = dir->current;
-    struct strbuf error = {.count = 0};
+    struct strbuf error = {};
     bool is_ok = mirror_dir_check_cluster(dir, mirror->cluster, &error) &&
                  check_tree(mirror, &error) &&
                  mirror_dir_publish(dir, &mirror->tree, mirror->cluster, &error);
@@ -249,7 +249,7 @@ static bool publish(struct mirror *mirror)
         size_t count = json_object_size(mirror->tree.files);
         report_line("%s/current is " MIRROR_GENERATION "%llu, with %zu file%s", dir->path,
                     dir->current, count, count == 1 ? "" : "s");
-        mirror->reload = (struct schedule){.due_ms = 0}; /* A fix does not wait for the pause. */
+        mirror->reload = (struct schedule){}; /* A fix does not wait for the pause. */
     } else if (is_ok && !mirror->follows) {
         report_line("%s/current is up to date", dir->path);
     }
@@ -284,7 +284,7 @@ static bool is_uninterrupted(void *context)
  * process. */
 static int run_command(struct mirror *mirror)
 {
-    struct pipeline pipeline = {.count = 0};
+    struct pipeline pipeline = {};
     pipeline_add(&pipeline, (struct stage){.words = {mirror->cli->options->program[0]},
                                            .run = become_command,
                                            .context = mirror});
@@ -311,7 +311,7 @@ static bool reload(struct mirror *mirror)
         return true;
 
     int code = run_command(mirror);
-    struct strbuf error = {.count = 0};
+    struct strbuf error = {};
     if (code == 0) return mirror_dir_record_reload(dir, &error) || print_error(&error);
 
     schedule_retry(&mirror->reload, RELOAD_PAUSE_MS_MAX);
@@ -360,7 +360,7 @@ static int follow(struct mirror *mirror)
 {
     struct cli *cli = mirror->cli;
     const char *first = find_nearest_endpoint(cli, mirror->dir.prefix);
-    struct strbuf endpoints = {.count = 0};
+    struct strbuf endpoints = {};
     strbuf_add(&endpoints, bytes_of(first));
     if (first != cli->endpoints)
         strbuf_printf(&endpoints, ",%.*s", (int)(first - 1 - cli->endpoints), cli->endpoints);
@@ -389,7 +389,7 @@ int cli_mirror(struct cli *cli)
                             .follows = cli->options->config.follows,
                             .dir = {.prefix = cli->args[0], .mode = cli->options->config.file_mode},
                             .publish = {.due_ms = NEVER}};
-    struct strbuf error = {.count = 0};
+    struct strbuf error = {};
     int code = TRILITH_ERROR;
     if (mirror_dir_open(&mirror.dir, cli->args[1], &error) || print_error(&error))
         code = mirror.follows ? follow(&mirror) : run_tasks(&mirror);

@@ -58,7 +58,7 @@ void tree_apply(struct tree *tree, const struct prefix_item *item)
 {
     const char *obstacle = check_path(item->name, tree->path_bytes_max);
     json_t *table = obstacle == NULL ? tree->files : tree->refused;
-    struct strbuf name = {.count = 0};
+    struct strbuf name = {};
     if (obstacle == NULL) {
         strbuf_add(&name, item->name);
     } else {
@@ -113,7 +113,7 @@ bool tree_check(struct tree *tree, struct strbuf *out_error)
     json_object_foreach(tree->files, path, value)
     {
         if (add_folders(tree, path)) continue;
-        struct strbuf key = {.count = 0};
+        struct strbuf key = {};
         prefix_quote_key(tree->prefix, bytes_of(path), &key);
         (void)refuse((char *)key.data, "another key has the name of its folder", out_error);
         strbuf_clear(&key);

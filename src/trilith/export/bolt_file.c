@@ -129,7 +129,7 @@ static uint64_t hash_fnv1a(struct bytes bytes)
 
 static void write_meta_page(struct bolt_file *file, uint64_t number, uint64_t root)
 {
-    uint8_t page[PAGE_BYTES] = {0}, *meta = page + PAGE_HEAD_BYTES;
+    uint8_t page[PAGE_BYTES] = {}, *meta = page + PAGE_HEAD_BYTES;
     put_page_head(page, number, PAGE_META, 0, 1);
     put_u32(meta, BOLT_MAGIC);
     put_u32(meta + 4, BOLT_VERSION);
@@ -216,7 +216,7 @@ static bool build_trees(struct bolt_file *file, uint64_t *out_root)
     file->leaf_flags = ELEMENT_IS_BUCKET;
     const struct element *buckets = (const void *)file->buckets.data;
     for (size_t i = 0; i < file->buckets.count / sizeof *buckets; i++) {
-        uint8_t value[16] = {0}; /* the root, and a sequence number that etcd does not use */
+        uint8_t value[16] = {}; /* the root, and a sequence number that etcd does not use */
         put_u64(value, buckets[i].child);
         (void)bolt_file_add(file, bytes_make(buckets[i].key, buckets[i].key_bytes),
                             bytes_make(value, sizeof value));

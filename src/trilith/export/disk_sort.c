@@ -18,7 +18,7 @@ struct head {
     uint32_t record_bytes;
 };
 
-_Static_assert(sizeof(struct head) + DISK_SORT_KEY_BYTES_MAX <= WINDOW_BYTES, "a key must fit");
+static_assert(sizeof(struct head) + DISK_SORT_KEY_BYTES_MAX <= WINDOW_BYTES, "a key must fit");
 
 /* The extent of a run in the file. */
 struct run {
@@ -224,5 +224,5 @@ void disk_sort_clear(struct disk_sort *sort)
     if (sort->file != NULL) (void)fclose(sort->file); /* The content is no longer needed. */
     strbuf_clear(&sort->runs);
     strbuf_clear(&sort->items);
-    *sort = (struct disk_sort){.file = NULL};
+    *sort = (struct disk_sort){};
 }

@@ -51,7 +51,7 @@ static void list_version(struct versions *versions, uint64_t revision, const cha
 
     struct position position = versions->reader.reached;
     position.revisions[0] = revision;
-    struct strbuf text = {.count = 0};
+    struct strbuf text = {};
     const char *at = position_format(&position, &text);
 
     if (versions->reader.cli->format == CLI_FORMAT_JSON) {
@@ -127,7 +127,7 @@ static int read_recent(struct cli *cli, struct bytes key, struct versions *versi
 
 static int list_recent(struct cli *cli, struct bytes key)
 {
-    struct versions versions = {.count = 0};
+    struct versions versions = {};
     int code = read_recent(cli, key, &versions);
     if (code != TRILITH_OK) return code;
     if (versions.count == 0) return report_nothing(&versions.reader, "version of this key");
@@ -253,7 +253,7 @@ static void close_deletion(struct deletions *deletions, uint32_t part)
 
 static struct step measure_step(const json_t *events, const struct deletion *open)
 {
-    struct step step = {.first = NULL};
+    struct step step = {};
     size_t i;
     json_t *event;
     json_array_foreach(events, i, event)
@@ -355,7 +355,7 @@ static void print_choice(const struct deletions *deletions, enum choice choice)
                               sizeof largest.position.revisions) != 0;
 
     enum cli_format format = deletions->reader.cli->format;
-    struct strbuf text = {.count = 0};
+    struct strbuf text = {};
     const char *position = position_format(&summary.position, &text);
     if (format == CLI_FORMAT_JSON) {
         json_t *line = json_pack("{s:s,s:I,s:s}", "deletion", choice_names[choice], "keys",

@@ -166,7 +166,7 @@ static int run_pass(struct history_reader *reader, uint32_t margin_percent, bool
     if (reader->last_revision != 0)
         pass.present.revisions[0] = TL_MIN(pass.present.revisions[0], reader->last_revision);
 
-    struct strbuf since = {.count = 0};
+    struct strbuf since = {};
     code = watch(&pass, position_format(&reader->reached, &since), out_is_compacted);
     strbuf_clear(&since);
     return code;

@@ -293,7 +293,7 @@ static void write_alone(struct writer *writer, struct import_row *row)
 {
     struct import *import = writer->import;
     enum trilith_status status = TRILITH_CONDITION_FAILED;
-    struct trilith_response response = {.http_status = 0};
+    struct trilith_response response = {};
     for (uint32_t i = 0; i < TRIES_MAX && status == TRILITH_CONDITION_FAILED; i++) {
         trilith_response_clear(&response);
         if (is_ending(import)) return;
@@ -362,7 +362,7 @@ static int compare_to_item(const void *row, const void *element)
  * shows. Returns their number. */
 static size_t scan_expiries(struct writer *writer, struct import_row *rows, size_t rows_count)
 {
-    struct bytes first = {0}, last = {0};
+    struct bytes first = {}, last = {};
     for (size_t i = 0; i < rows_count; i++) {
         if (!rows[i].may_be_equal || rows[i].is_settled) continue;
         if (first.count == 0 || bytes_compare(key_of(&rows[i]), first) < 0)
@@ -454,7 +454,7 @@ static enum trilith_status write_once(struct writer *writer, struct import_row *
 static void write_rows(struct writer *writer, struct import_row *rows, size_t rows_count)
 {
     struct import *import = writer->import;
-    struct trilith_response response = {.http_status = 0};
+    struct trilith_response response = {};
     enum trilith_status status = TRILITH_CONDITION_FAILED;
     for (uint32_t i = 0; i < TRIES_MAX && status == TRILITH_CONDITION_FAILED; i++) {
         trilith_response_clear(&response);
@@ -583,7 +583,7 @@ static bool is_stopped(void *context)
  * so that each client does not have to wait for a silent node again. */
 static struct trilith_client *create_client(const struct cli *cli)
 {
-    struct strbuf twice = {.count = 0};
+    struct strbuf twice = {};
     strbuf_printf(&twice, ",%s,%s,", cli->endpoints, cli->endpoints);
     char first[CLI_ENDPOINT_BYTES + 2];
     (void)snprintf(first, sizeof first, ",%s,", trilith_client_endpoint(cli->client));

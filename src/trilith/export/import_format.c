@@ -67,7 +67,7 @@ static unsigned bit_of_member(struct bytes name)
 
 static struct outline outline_of(struct bytes head)
 {
-    struct outline outline = {.members = 0};
+    struct outline outline = {};
     struct bytes string = bytes_of("");
     size_t depth = 0;
     size_t i = 0;

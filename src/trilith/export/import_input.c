@@ -21,9 +21,8 @@
 #include "../../http/syntax/parse.h"
 #include "trilith/base/alloc.h"
 
-__attribute__((format(printf, 3, 4))) static enum import_step explain(enum import_step step,
-                                                                      char *reason,
-                                                                      const char *format, ...)
+[[gnu::format(printf, 3, 4)]] static enum import_step explain(enum import_step step, char *reason,
+                                                              const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -316,7 +315,7 @@ static bool is_nonzero(struct bytes member)
  * different namespaces would overwrite each other. */
 static bool is_in_first_scope(struct import_input *input, const struct bytes *entry)
 {
-    struct strbuf scope = {.count = 0};
+    struct strbuf scope = {};
     strbuf_add(&scope, entry[CONSUL_PARTITION]);
     strbuf_add_byte(&scope, '/');
     strbuf_add(&scope, entry[CONSUL_NAMESPACE]);

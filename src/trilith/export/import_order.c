@@ -11,7 +11,7 @@
 #include "trilith/wire/row.h"
 #include "trilith/wire/tablet.h"
 
-_Static_assert(KEY_BYTES_MAX <= DISK_SORT_KEY_BYTES_MAX, "every key can be sorted");
+static_assert(KEY_BYTES_MAX <= DISK_SORT_KEY_BYTES_MAX, "every key can be sorted");
 
 /* ---- the survey ---- */
 

@@ -151,7 +151,7 @@ bool import_accepts_content_type(struct bytes type)
  * text. */
 static char *join_members(const struct bytes *members, size_t first, size_t end)
 {
-    struct strbuf text = {.count = 0};
+    struct strbuf text = {};
     for (size_t i = first; i < end; i++) {
         if (members[i].count == 0) continue;
         add(&text, text.count > 0 ? ",\"" : "\"");
@@ -176,7 +176,7 @@ static char *quote(struct bytes text)
  * line end, and is dropped, so that the value does not depend on the system that saved the file. */
 static char *quote_json(struct bytes value)
 {
-    struct strbuf text = {.count = 0};
+    struct strbuf text = {};
     for (size_t i = 0; i < value.count; i++) {
         if (value.data[i] != '\r') strbuf_add_byte(&text, value.data[i]);
     }
@@ -193,7 +193,7 @@ static enum import_kind parse_end(struct bytes line, struct import_end *out_end,
     bool has_only_names = import_find_members(line, names, COUNT, members);
     if (members[KEYS].count == 0) return wrong_members(reason);
 
-    *out_end = (struct import_end){.keys_count = 0};
+    *out_end = (struct import_end){};
     if (!has_only_names || !parse_u64(members[KEYS], &out_end->keys_count) ||
         (members[MISSING].count > 0 && members[MISSING].data[0] != '[')) {
         return damaged(reason, "expected {\"keys\":N}, the last line of an export");
@@ -286,7 +286,7 @@ enum import_kind import_row_parse(const char *line, size_t line_bytes, struct im
 {
     const struct bytes text = bytes_make(line, line_bytes);
     struct bytes members[LINE_MEMBERS_COUNT];
-    *out_row = (struct import_row){.position = 0};
+    *out_row = (struct import_row){};
     if (!import_find_members(text, line_names, LINE_MEMBERS_COUNT, members))
         return parse_end(text, out_end, out_reason);
 
@@ -351,7 +351,7 @@ void import_row_clear(struct import_row *row)
     free(row->content_type);
     free(row->key_json);
     free(row->value_json);
-    *row = (struct import_row){.position = 0};
+    *row = (struct import_row){};
 }
 
 bool import_row_is_equal(const struct import_row *row, const uint8_t *value, size_t value_bytes,

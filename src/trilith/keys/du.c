@@ -69,7 +69,7 @@ static bool enter_folder(struct usage *usage, struct bytes folder)
     bool is_printed = previous.count == 0 || print_sum(usage, previous, usage->folder_sum, false);
     usage->folder.count = 0;
     strbuf_add(&usage->folder, folder);
-    usage->folder_sum = (struct sum){.keys_count = 0};
+    usage->folder_sum = (struct sum){};
     return is_printed;
 }
 

@@ -155,7 +155,7 @@ static int print_lease(const struct cli *cli, json_t *root)
 static int show(struct cli *cli, uint64_t lease)
 {
     json_t *root = NULL;
-    struct cli_bytes after = {.data = NULL};
+    struct cli_bytes after = {};
     int code;
     do {
         struct trilith_response response;

@@ -117,7 +117,8 @@ static uint64_t kill_ms_of(const struct supervisor *supervisor)
     return supervisor->renewed_ms + supervisor->ttl_ms * 9 / 10;
 }
 
-static _Noreturn void run_command(const struct supervisor *supervisor, pid_t guard, uint64_t fence)
+[[noreturn]] static void run_command(const struct supervisor *supervisor, pid_t guard,
+                                     uint64_t fence)
 {
     char text[32];
     (void)snprintf(text, sizeof text, "%" PRIu64, fence);
@@ -221,7 +222,7 @@ static bool check_children(struct supervisor *supervisor, pid_t group)
         supervisor->is_ending |= is_ending_signal((int)received.ssi_signo);
     }
 
-    siginfo_t child = {.si_pid = 0};
+    siginfo_t child = {};
     idtype_t watched = supervisor->is_leader_reaped ? P_PGID : P_PID;
     if (waitid(watched, (id_t)group, &child, WSTOPPED | WNOHANG) == 0 && child.si_pid != 0) {
         continue_command(supervisor, group, child.si_status);
@@ -242,7 +243,7 @@ static bool check_children(struct supervisor *supervisor, pid_t group)
     }
 }
 
-static _Noreturn void run_guard(struct supervisor *supervisor)
+[[noreturn]] static void run_guard(struct supervisor *supervisor)
 {
     sigset_t watched;
     (void)sigemptyset(&watched);

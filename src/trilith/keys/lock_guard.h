@@ -11,7 +11,6 @@
 #ifndef TRILITH_LOCK_GUARD_H
 #define TRILITH_LOCK_GUARD_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
 

@@ -20,7 +20,7 @@ enum trilith_status pages_try_visit(const struct cli *cli, const struct pages_sc
 {
     struct trilith_scan_options options = scan->options;
     char position[TRILITH_POSITION_BYTES];
-    struct cli_bytes next = {.data = NULL};
+    struct cli_bytes next = {};
     uint64_t items_count = 0;
     for (;;) {
         options.limit = page_limit(scan, items_count);

@@ -38,7 +38,7 @@ bool prefix_is_marker(struct bytes name)
 
 void prefix_quote_key(const char *prefix, struct bytes name, struct strbuf *out)
 {
-    struct strbuf key = {.count = 0};
+    struct strbuf key = {};
     strbuf_add(&key, bytes_of(prefix));
     strbuf_add(&key, name);
     literal_of_key(strbuf_bytes(&key), out);

@@ -124,7 +124,7 @@ static void print_literals(const json_t *items)
     json_t *item;
     json_array_foreach(items, i, item)
     {
-        struct strbuf literal = {.count = 0};
+        struct strbuf literal = {};
         cli_key_literal(item, &literal);
         (void)puts((const char *)literal.data);
         strbuf_clear(&literal);

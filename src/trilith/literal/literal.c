@@ -166,7 +166,7 @@ static void write_elements(struct literal_reader *reader, size_t at, size_t firs
     }
 
     /* The elements are slices of the output, so the result is built in another buffer. */
-    struct strbuf text = {.count = 0};
+    struct strbuf text = {};
     for (size_t i = 0; i < count; i++) {
         const struct literal_element *element = &elements[i];
         strbuf_add(&text, bytes_of(i == 0 ? "{" : ", "));

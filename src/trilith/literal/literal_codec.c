@@ -50,7 +50,7 @@ static void write_plain(struct bytes bytes, struct strbuf *out)
 /* Returns whether `literal` converts to exactly this key. */
 static bool names_key(struct bytes literal, struct bytes key)
 {
-    struct strbuf other = {.count = 0};
+    struct strbuf other = {};
     literal_to_key(literal, &other);
     bool is_same = bytes_equal(strbuf_bytes(&other), key);
     strbuf_clear(&other);

@@ -81,7 +81,7 @@ static bool is_quote_mark(uint8_t c)
  * current position. */
 static bool find_prefix(const struct literal_reader *reader, struct prefix *out_prefix)
 {
-    struct prefix prefix = {.count = 0};
+    struct prefix prefix = {};
     /* U combines with no other prefix. */
     if ((literal_peek(reader, 0) | 0x20) == 'u') prefix.count = 1;
     for (; prefix.count < 2 && !is_quote_mark(literal_peek(reader, prefix.count)); prefix.count++) {

@@ -1106,7 +1106,7 @@ bool load_run(const struct load_settings *settings, struct load_result *out_resu
     bench.settings = settings;
     bench.targets_count = bench.next_key = bench.failed_keys_count = bench.busy_count = 0;
     bench.latencies_count = bench.begun_count = bench.waiting_count = 0;
-    bench.result = (struct load_result){.ok_count = 0};
+    bench.result = (struct load_result){};
     prng_init(&bench.prng, settings->seed);
     if (getrandom(&bench.id, sizeof bench.id, 0) != (ssize_t)sizeof bench.id) err(1, "getrandom");
     bench.epoll = epoll_create1(EPOLL_CLOEXEC);

@@ -14,7 +14,6 @@
 #define TL_BENCH_LOAD_H
 
 #include <signal.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "trilith/base/prng.h"

@@ -8,7 +8,6 @@
 #ifndef TL_BENCH_PROTOCOL_H
 #define TL_BENCH_PROTOCOL_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

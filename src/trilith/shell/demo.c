@@ -23,7 +23,7 @@ static void print_open_commands(const struct local_cluster *cluster)
  * token, because other users of the machine can see arguments. */
 static void print_secure_commands(const struct local_cluster *cluster)
 {
-    struct strbuf directory = {.count = 0}; /* the path, escaped for single quotes in sh(1) */
+    struct strbuf directory = {}; /* the path, escaped for single quotes in sh(1) */
     for (const char *at = cluster->directory; *at != '\0'; at++) {
         strbuf_add(&directory, *at == '\'' ? bytes_of("'\\''") : bytes_make(at, 1));
     }

@@ -89,7 +89,7 @@ static bool choose_ports(struct local_cluster *cluster)
 }
 
 /* Executes node `i` in a child of the keeper. exec closes the keeper's other descriptors. */
-_Noreturn static void run_node(const struct keeper *keeper, uint32_t i, pid_t keeper_pid)
+[[noreturn]] static void run_node(const struct keeper *keeper, uint32_t i, pid_t keeper_pid)
 {
     const struct local_cluster *cluster = &keeper->cluster;
     char address[32], name[16], log[32], shards[32];
@@ -196,7 +196,7 @@ static bool start_nodes(struct keeper *keeper)
 static void keep_nodes(struct keeper *keeper)
 {
     /* True if the node was already down at the last check. */
-    bool was_over[CLI_NODES_MAX] = {false};
+    bool was_over[CLI_NODES_MAX] = {};
     while (is_wanted(keeper, LOCAL_CLUSTER_PAUSE_S * 1000)) {
         for (uint32_t i = 0; i < keeper->cluster.nodes_count; i++) {
             bool is_over = has_ended(keeper, i);
@@ -253,7 +253,7 @@ static bool make_keys(void)
 
 /* Runs the keeper process. It has its own session, so that Ctrl-C and other terminal signals reach
  * only the parent. */
-_Noreturn static void run_keeper(struct keeper *keeper)
+[[noreturn]] static void run_keeper(struct keeper *keeper)
 {
     struct local_cluster *cluster = &keeper->cluster;
     (void)setsid();

@@ -11,7 +11,6 @@
 #define TRILITH_LOCAL_CLUSTER_H
 
 #include <limits.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "../common/cli.h"

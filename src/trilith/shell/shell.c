@@ -23,7 +23,7 @@
 /* Appends an endpoint to `list` unless it is already there. `list` begins and ends with a comma. */
 static void add_endpoint(struct strbuf *list, const char *endpoint, size_t count)
 {
-    struct strbuf item = {.count = 0};
+    struct strbuf item = {};
     strbuf_add_byte(&item, ',');
     strbuf_add(&item, bytes_make(endpoint, count));
     strbuf_add_byte(&item, ',');
@@ -37,7 +37,7 @@ static void add_endpoint(struct strbuf *list, const char *endpoint, size_t count
  * has named. */
 static void list_nodes(struct shell *shell, const char *endpoint, const json_t *members)
 {
-    struct strbuf list = {.count = 0};
+    struct strbuf list = {};
     strbuf_add_byte(&list, ',');
     add_endpoint(&list, endpoint, strlen(endpoint));
 
@@ -76,7 +76,7 @@ struct trilith_client *shell_connect(const struct shell *shell, uint32_t timeout
 static void use_members(struct shell *shell, const char *endpoint, const json_t *members)
 {
     struct strbuf previous = shell->nodes;
-    shell->nodes = (struct strbuf){.count = 0};
+    shell->nodes = (struct strbuf){};
     list_nodes(shell, endpoint, members);
     struct trilith_client *client = shell_connect(shell, shell->session.timeout_ms);
     if (client == NULL) { /* There are too many endpoints for one client. */

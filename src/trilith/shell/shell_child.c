@@ -28,7 +28,7 @@ static void remove_handlers(void)
 
 /* Runs the verb in the child, with a new client, because the shell's connections cannot be
  * shared. */
-_Noreturn static void run_child(const struct shell *shell, struct cli_command *command)
+[[noreturn]] static void run_child(const struct shell *shell, struct cli_command *command)
 {
     struct cli *cli = command->cli;
     __fpurge(stdin); /* Otherwise exit() would rewind the script that the shell is reading. */

@@ -68,7 +68,7 @@ static size_t find_literal(struct bytes line, size_t at)
             at = end; /* an option */
             continue;
         }
-        struct strbuf literal = {.count = 0};
+        struct strbuf literal = {};
         struct literal_error error;
         size_t count;
         bool is_whole = literal_read_argument(bytes_skip(line, at), &literal, &count, &error);
@@ -89,7 +89,7 @@ static bool find_prefix(struct bytes word, bool is_bare, struct strbuf *out_pref
         strbuf_add(out_prefix, word);
         return true;
     }
-    struct strbuf closed = {.count = 0};
+    struct strbuf closed = {};
     struct literal_error error;
     strbuf_add(&closed, word);
     if (word.count > 0) strbuf_add_byte(&closed, quote);
@@ -113,7 +113,7 @@ static void add_keys(const json_t *page, struct shell_candidates *candidates)
 static void find_keys(const struct shell *shell, struct bytes word, bool is_bare,
                       struct shell_candidates *candidates)
 {
-    struct strbuf prefix = {.count = 0};
+    struct strbuf prefix = {};
     struct trilith_client *client =
         cli_connect(&shell->session, trilith_client_endpoint(shell->session.client), TIMEOUT_MS);
     if (client != NULL && find_prefix(word, is_bare, &prefix)) {
@@ -139,7 +139,7 @@ static void find_keys(const struct shell *shell, struct bytes word, bool is_bare
 void shell_complete(const struct shell *shell, struct bytes line,
                     struct shell_candidates *out_candidates)
 {
-    *out_candidates = (struct shell_candidates){.count = 0};
+    *out_candidates = (struct shell_candidates){};
     size_t begin = 0;
     while (begin < line.count && literal_is_space(line.data[begin])) begin++;
     size_t end = begin;

@@ -70,7 +70,7 @@ static void replace_word(EditLine *edit, struct bytes word, struct bytes text, b
 {
     int characters_count = 0;
     for (size_t i = 0; i < word.count; i++) characters_count += (word.data[i] & 0xc0) != 0x80;
-    struct strbuf inserted = {.count = 0};
+    struct strbuf inserted = {};
     strbuf_add(&inserted, text);
     if (is_whole) strbuf_add_byte(&inserted, ' ');
     el_deletestr(edit, characters_count);
@@ -82,7 +82,7 @@ static unsigned char on_complete(EditLine *edit, int key)
 {
     (void)key;
     const LineInfo *info = el_line(edit);
-    struct strbuf line = {.count = 0};
+    struct strbuf line = {};
     strbuf_add(&line, bytes_make(info->buffer, (size_t)(info->cursor - info->buffer)));
     struct shell_candidates candidates;
     shell_complete(editor_of(edit)->shell, strbuf_bytes(&line), &candidates);

@@ -40,7 +40,7 @@ enum word_kind {
 
 static bool read_literal(struct reader *reader, enum word_kind kind, struct strbuf *word)
 {
-    struct strbuf literal = {.count = 0};
+    struct strbuf literal = {};
     size_t count;
     bool is_ok = literal_read_argument(rest_of(reader), &literal, &count, &reader->error) &&
                  literal_translate(strbuf_bytes(&literal), LITERAL_PYTHON,

@@ -84,7 +84,7 @@ static int shell_get(struct cli *cli)
     struct request request;
     if (!request_begin(&request, cli, "get")) return TRILITH_USAGE;
     enum trilith_status status = fetch_value(&request);
-    struct strbuf literal = {.count = 0};
+    struct strbuf literal = {};
     if (status == TRILITH_OK) {
         literal_of_value(bytes_make(request.response.body, request.response.body_bytes),
                          request.response.content_type, &literal);
@@ -176,7 +176,7 @@ static int shell_incr(struct cli *cli)
 
     struct request request;
     if (!request_begin(&request, cli, "incr")) return TRILITH_USAGE;
-    struct strbuf value = {.count = 0};
+    struct strbuf value = {};
     enum trilith_status status = must_exist(cli) ? TRILITH_OK : fetch_value(&request);
     if (status == TRILITH_NOT_FOUND) {
         status = create(&request, bytes_of(by_text));
@@ -196,7 +196,7 @@ static int shell_incr(struct cli *cli)
 static enum trilith_status create_appended(struct request *request, struct bytes literal)
 {
     if (literal.data[0] == '\'' || literal.data[0] == '"') return create(request, literal);
-    struct strbuf list = {.count = 0};
+    struct strbuf list = {};
     strbuf_add_byte(&list, '[');
     strbuf_add(&list, literal);
     strbuf_add_byte(&list, ']');
@@ -245,7 +245,7 @@ static int shell_append(struct cli *cli)
 
 static int shell_scan(struct cli *cli)
 {
-    struct strbuf prefix = {.count = 0};
+    struct strbuf prefix = {};
     struct literal_error error;
     if (cli->args_count > 0 && !literal_translate(bytes_of(cli->args[0]), LITERAL_PYTHON,
                                                   LITERAL_CHARS, &prefix, NULL, &error)) {

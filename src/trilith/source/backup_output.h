@@ -32,7 +32,7 @@ bool backup_output_check_new(const struct backup_output *output);
 /* Creates the output's writer. A head without a time gets the present time. */
 void backup_output_begin(struct backup_output *output, struct backup_head head);
 /* Adds a chunk like backup_writer_add(), and draws the progress bar. It reports TL_ERR_IO. */
-TL_MUST_CHECK enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk);
+enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk);
 /* Adds a chunk for which there is no other replica, so that any error or signal is final. */
 bool backup_output_add_local(struct backup_output *output, struct bytes chunk);
 /* Completes the backup, and gives the file its name. A backup of another cluster that has this name

@@ -80,7 +80,7 @@ void backup_print_ranges(FILE *out, const char *prefix, raft_group group,
                          const struct key_ranges *ranges, uint32_t count_max)
 {
     for (uint32_t i = 0; i < TL_MIN(ranges->count, count_max); i++) {
-        struct strbuf text = {.count = 0};
+        struct strbuf text = {};
         describe(group, &ranges->all[i], &text);
         (void)fprintf(out, "%s%s\n", prefix, (const char *)text.data);
         strbuf_clear(&text);
@@ -101,7 +101,7 @@ void backup_append_ranges(json_t *array, raft_group group, const struct key_rang
 {
     for (uint32_t i = 0; i < ranges->count; i++) {
         const struct key_range *range = &ranges->all[i];
-        struct strbuf text = {.count = 0};
+        struct strbuf text = {};
         describe(group, range, &text);
         (void)json_array_append_new(array,
                                     json_pack("{s:I,s:s,s:o,s:o}", "group", (json_int_t)group,

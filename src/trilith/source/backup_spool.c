@@ -65,7 +65,7 @@ static bool end_payload(struct backup_spool *spool)
     spool->info.chunks_count++;
     spool->info.items_count += spool->head.items_count;
     spool->info.bytes += SNAPSHOT_CHUNK_HEADER_BYTES + spool->head.bytes;
-    spool->head = (struct payload_head){.bytes = 0};
+    spool->head = (struct payload_head){};
     return true;
 }
 

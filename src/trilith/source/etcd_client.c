@@ -138,7 +138,7 @@ static bool maybe_authenticate(struct etcd_client *client)
 void *etcd_client_call(struct etcd_client *client, const char *path,
                        const ProtobufCMessage *request, const ProtobufCMessageDescriptor *type)
 {
-    struct retry retry = {.deadline_ms = 0};
+    struct retry retry = {};
     for (bool is_first = true;; is_first = false) {
         void *response =
             maybe_authenticate(client) ? attempt_call(client, path, request, type) : NULL;

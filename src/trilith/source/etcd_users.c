@@ -104,7 +104,7 @@ static bool add_permission(struct listing *listing, json_t *role, const char *na
 
     if (!is_known || permission->permtype == ETCD__PERMISSION__RIGHT__WRITE)
         refusal = "a permission must be read or readwrite";
-    struct grant grant = {.is_single_key = false};
+    struct grant grant = {};
     if (refusal == NULL) refusal = check_range(key, end, &grant);
 
     bool is_prefix = refusal == NULL && !grant.is_single_key;

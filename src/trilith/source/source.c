@@ -136,7 +136,7 @@ int source_fetch(struct cli *cli, struct source *source)
 
 int source_open(struct cli *cli, struct source *source, struct backup_input *out_input)
 {
-    *out_input = (struct backup_input){.in = NULL};
+    *out_input = (struct backup_input){};
     int code = source_fetch(cli, source);
     if (code != TRILITH_OK) return code;
 

@@ -123,7 +123,7 @@ static void prefer_running_cluster(struct archive_reader *reader)
     /* Only in the shell does the command have a client already. */
     struct cli cli = *reader->cli;
     cli.timeout_ms = STATUS_TIMEOUT_MS;
-    struct trilith_response response = {.body = NULL};
+    struct trilith_response response = {};
     enum trilith_status status;
     json_t *root = NULL;
     if (cli.client != NULL || cli_open(&cli))

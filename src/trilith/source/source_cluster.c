@@ -225,7 +225,7 @@ static struct provider *choose_provider(const struct fetch *fetch, raft_group gr
 static struct held hold(struct fetch *fetch, struct provider *provider, raft_group group,
                         uint64_t checkpoint)
 {
-    struct held held = {.provider = NULL};
+    struct held held = {};
     if (!connect_provider(fetch, provider)) return held;
 
     char body[64], field[40] = "";
@@ -429,7 +429,7 @@ static void await_job(struct fetch *fetch, struct client_pool *pool)
 static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
                                 struct client_pool *pool)
 {
-    struct chunk_request next = {.is_wanted = false};
+    struct chunk_request next = {};
     uint32_t chunks_count = 1;
     enum outcome outcome = OUTCOME_DONE;
     for (uint32_t number = 0; number < chunks_count && outcome == OUTCOME_DONE;

@@ -31,7 +31,7 @@
     "the log entry " group ":" index " cannot be applied; --stop-before " group ":" index \
     " saves the state before it"
 
-_Static_assert(CLI_GROUPS_MAX == BACKUP_GROUPS_MAX, "each group can have a stop index");
+static_assert(CLI_GROUPS_MAX == BACKUP_GROUPS_MAX, "each group can have a stop index");
 
 /* The result of a child process, in memory that the child shares with its parent. */
 struct report {
@@ -104,7 +104,7 @@ static void run_journal(void *context)
 {
     struct rescue *rescue = context;
     struct report *report = rescue->report;
-    struct journal journal = {.last_index = 0};
+    struct journal journal = {};
     if (replay_read_journal(rescue->dir, rescue->group, &report->result, &journal)) {
         struct buf *encoded = journal_encode(&journal);
         TL_ASSERT(encoded->count <= JOURNAL_BYTES_MAX);
@@ -226,7 +226,7 @@ static bool replay_one(struct rescue *rescue, raft_group group)
     copy_dir_of(rescue, group, copy_dir);
     if (mkdir(copy_dir, 0700) != 0) return report_errno(copy_dir);
 
-    *rescue->report = (struct report){.is_finished = false};
+    *rescue->report = (struct report){};
     rescue->group = group;
     int status = 0;
     if (rescue->is_salvaging) {

@@ -368,9 +368,9 @@ static bool read_is_absent(struct conversion *conversion, struct bytes key, bool
  * revision, so the first key of a lease that it lacks decides. */
 static bool count_ended_leases(struct conversion *conversion, struct ended_leases *out_ended)
 {
-    struct strbuf listed = {.count = 0};
+    struct strbuf listed = {};
     bool is_ok = list_leases(conversion, &listed), has_ended = false;
-    *out_ended = (struct ended_leases){.count = 0};
+    *out_ended = (struct ended_leases){};
 
     /* The items are sorted, so the keys of a lease are adjacent. */
     const struct deferred_item *items = (void *)conversion->deferred.data;

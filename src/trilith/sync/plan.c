@@ -195,12 +195,12 @@ void sync_plan_clear(struct sync_plan *plan)
     buf_release(plan->marker);
     free(plan->changes);
     free(plan->markers);
-    *plan = (struct sync_plan){.cli = NULL};
+    *plan = (struct sync_plan){};
 }
 
 int sync_plan_verify(const struct sync_plan *plan)
 {
-    struct hash128 digest = {0};
+    struct hash128 digest = {};
     int code = prefix_read(plan->cli, plan->prefix, digest_item, &digest);
     if (code != TRILITH_OK) return code;
     return hash_equal(digest, plan->digest) ? TRILITH_OK : TRILITH_CONDITION_FAILED;

@@ -112,7 +112,7 @@ static void add_difference(struct strbuf *out, struct bytes old, struct bytes ne
 
 static void print_change(const struct sync_plan *plan, const struct sync_change *change, FILE *out)
 {
-    struct strbuf text = {.count = 0};
+    struct strbuf text = {};
     strbuf_printf(&text, "%-7s ", action_names[change->action]);
     key_add_quoted(&text, buf_bytes(change->key));
 

@@ -130,7 +130,7 @@ static bool walk_folder(struct walk *walk, const struct folder *folder)
 
 static int load_file(const struct sync_entries *entries, struct sync_entry *entry)
 {
-    struct strbuf path = {.count = 0};
+    struct strbuf path = {};
     strbuf_printf(&path, "%s/", (const char *)entries->context);
     strbuf_add(&path, bytes_skip(buf_bytes(entry->key), strlen(entries->prefix)));
 
@@ -150,7 +150,7 @@ bool sync_read_directory(struct sync_entries *entries, const char *root)
     if (is_in_git(root))
         return report_error("%s is part of " GIT_NAME ", which is never uploaded", root);
 
-    struct folder folder = {.parent = NULL};
+    struct folder folder = {};
     if (stat(root, &folder.status) != 0) return report_errno(root);
 
     struct walk walk = {.entries = entries};

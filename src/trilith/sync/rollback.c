@@ -65,7 +65,7 @@ int cli_versions_rollback(struct cli *cli)
     const struct trilith_range range = {.prefix = prefix, .prefix_bytes = strlen(prefix)};
     struct past_state state;
     struct sync_entries entries = {.prefix = prefix, .load = load_version, .context = &state};
-    struct sync_plan plan = {.cli = NULL};
+    struct sync_plan plan = {};
     int code = past_state_read(cli, &range, point, &state);
     if (code == TRILITH_OK) code = past_state_check(&state);
     if (code == TRILITH_OK) code = add_entries(&entries, &state);

@@ -219,7 +219,7 @@ static void step_explain_size(const struct step *step, const char *code)
 /* Sends and ends a step. Returns an exit code, and has reported any failure but a conflict. */
 static int step_send(struct step *step)
 {
-    struct strbuf json = {.count = 0};
+    struct strbuf json = {};
     strbuf_printf(&json, "{\"if\":[%s],\"then\":[%s]}", (const char *)step->conditions.data,
                   (const char *)step->operations.data);
 

@@ -119,7 +119,7 @@ int cli_sync(struct cli *cli)
 
     char root[PATH_MAX];
     struct sync_entries entries = {.prefix = prefix};
-    struct sync_plan plan = {.cli = NULL};
+    struct sync_plan plan = {};
     int code = read_source(cli, path, root, &entries);
     if (code == TRILITH_OK)
         code = sync_compare(cli, &entries, strcmp(path, "-") != 0 ? path : "standard input", &plan);

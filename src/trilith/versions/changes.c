@@ -112,7 +112,7 @@ static void changes_print(const struct changes *changes, enum cli_format format)
  * nothing has changed. Returns an exit code. */
 static int check_rules(const struct cli *cli, struct bytes prefix)
 {
-    struct rules rules = {.count = 0};
+    struct rules rules = {};
     int code = rules_read(cli, prefix, RULES_READ_CLOCK, &rules);
     if (code == TRILITH_OK && rules.count == 0) {
         (void)report_error("no rule keeps the versions of %s", key_text_of(prefix).text);

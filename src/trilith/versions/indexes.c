@@ -29,7 +29,7 @@ int indexes_read(const struct cli *cli, const struct trilith_range *range,
                  void (*on_index)(void *context, const struct trilith_version_index *index),
                  void *context)
 {
-    struct strbuf after = {.count = 0};
+    struct strbuf after = {};
     enum trilith_status status;
     do {
         const struct retry retry = retry_begin(cli->timeout_ms);

@@ -43,7 +43,7 @@ static bool keep_confirm(const struct keep *keep)
 
 static int keep_send(const struct keep *keep)
 {
-    struct strbuf path = {.count = 0};
+    struct strbuf path = {};
     rules_add_path(&path, keep->prefix);
     strbuf_printf(&path, "&count=%" PRIu32, keep->count);
     if (keep->count > 0 && keep->deleted_for_s > 0)

@@ -89,7 +89,7 @@ static int list_version(const struct key_history *history, size_t i, struct cli_
 {
     const struct trilith_version_index *index = history->index;
     const struct trilith_version *version = &index->versions[i];
-    struct trilith_response response = {.http_status = 0};
+    struct trilith_response response = {};
     enum trilith_status status = TRILITH_NOT_FOUND;
     if (revision_explain(version) == NULL) {
         status = trilith_get_version(history->cli->client, index->key, index->key_bytes,
@@ -137,7 +137,7 @@ static bool is_repeated(const struct key_history *history, const struct trilith_
 static void print_command(const char *before, struct bytes key, const char *options,
                           const char *after)
 {
-    struct strbuf word = {.count = 0};
+    struct strbuf word = {};
     key_add_quoted(&word, key);
     if (key.count > 0 && key.data[0] == '-') {
         (void)fprintf(stderr, "%s%s -- %s%s\n", before, options, (const char *)word.data, after);
@@ -192,7 +192,7 @@ int key_history_print(const struct key_history *history)
 
 void key_history_suggest_rule(const struct cli *cli, struct bytes key)
 {
-    struct rules rules = {.count = 0};
+    struct rules rules = {};
     if (cli->format != CLI_FORMAT_JSON && rules_try_read(cli, key, &rules) &&
         rules_find_covering(&rules, key) == NULL) {
         rules_suggest();

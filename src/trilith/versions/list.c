@@ -74,7 +74,7 @@ static int print_rules(const struct cli *cli, const struct rules *rules, struct 
         const struct rule *rule = &rules->all[i];
         struct bytes counted = rule->prefix.count > prefix.count ? rule_prefix(rule) : prefix;
         const struct trilith_range range = {.prefix = counted.data, .prefix_bytes = counted.count};
-        struct usage usage = {.keys_count = 0};
+        struct usage usage = {};
         int code = indexes_read(cli, &range, usage_add, &usage);
         if (code != TRILITH_OK) return code;
 
@@ -101,7 +101,7 @@ static int print_rules(const struct cli *cli, const struct rules *rules, struct 
 int cli_versions_list(struct cli *cli)
 {
     const struct bytes prefix = bytes_of(cli->args_count > 1 ? cli->args[1] : "");
-    struct rules rules = {.count = 0};
+    struct rules rules = {};
     int code = rules_read(cli, prefix, RULES_READ_CLOCK, &rules);
     if (code == TRILITH_OK) code = print_rules(cli, &rules, prefix);
     rules_clear(&rules);

@@ -106,5 +106,5 @@ void past_select_clear(struct past_select *select)
 {
     free(select->before.all);
     free(select->after.all);
-    select->before = select->after = (struct past_parts){.count = 0};
+    select->before = select->after = (struct past_parts){};
 }

@@ -73,7 +73,7 @@ static int read_rule(const struct past_state *state, enum rules_clock clock, str
 
 int past_state_confirm(const struct past_state *state)
 {
-    struct rules rules = {.count = 0};
+    struct rules rules = {};
     int code = read_rule(state, RULES_READ_CLOCK, &rules);
     rules_clear(&rules);
     return code;
@@ -166,7 +166,7 @@ int past_state_read(const struct cli *cli, const struct trilith_range *range,
 {
     *out_state = (struct past_state){.cli = cli, .range = *range, .point = point};
     struct reading reading = {.state = out_state, .select = {.point = point}};
-    struct rules rules = {.count = 0};
+    struct rules rules = {};
     int code = (point.revision != 0 ? pass_revision : pass_time)(out_state, &rules);
     if (code == TRILITH_OK) code = indexes_read(cli, range, reading_add, &reading);
     if (code == TRILITH_OK) code = read_rule(out_state, RULES_READ_CLOCK, &rules);
@@ -206,7 +206,7 @@ static bool report_keys(const struct past_state *state, enum past_verdict verdic
         [PAST_UNDATED] = "changed at an unknown time (compacted)"};
     /* The user has to find the value of each lost key elsewhere, and thus needs all their names. */
     uint32_t named_max = is_skipped && verdict != PAST_EXPIRING ? UINT32_MAX : NAMED_KEYS_MAX;
-    struct strbuf names = {.count = 0};
+    struct strbuf names = {};
     uint32_t count = 0;
     for (uint32_t i = 0; i < state->keys_count; i++) {
         if (state->keys[i].choice.verdict != verdict || ++count > named_max) continue;

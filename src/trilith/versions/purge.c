@@ -65,7 +65,7 @@ int cli_versions_purge(struct cli *cli)
         return TRILITH_ERROR;
     }
 
-    struct strbuf path = {.count = 0};
+    struct strbuf path = {};
     strbuf_printf(&path, "/v1/versions?%s=", is_key ? "key" : "prefix");
     strbuf_add_escaped(&path, subject);
     struct trilith_response response;

@@ -55,7 +55,7 @@ static void print_result(const struct cli *cli, struct bytes key,
 /* Reads the version's value and writes it. Returns an exit code. */
 static int copy_value(const struct cli *cli, struct bytes key, struct trilith_write_options options)
 {
-    struct trilith_response old, written = {.http_status = 0};
+    struct trilith_response old, written = {};
     enum trilith_status status =
         trilith_get_version(cli->client, key.data, key.count, cli->options->revision, &old);
     bool is_read = status == TRILITH_OK;

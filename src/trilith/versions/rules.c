@@ -93,7 +93,7 @@ static enum trilith_status request_rules(const struct cli *cli, struct bytes pre
                                          enum rules_clock clock,
                                          struct trilith_response *out_response)
 {
-    struct strbuf path = {.count = 0};
+    struct strbuf path = {};
     rules_add_path(&path, prefix);
     /* Advancing the clocks changes no key, so it is repeated like a read. */
     bool is_post = clock == RULES_ADVANCE_CLOCK;
@@ -142,7 +142,7 @@ void rules_clear(struct rules *rules)
 {
     for (size_t i = 0; i < rules->count; i++) free(rules->all[i].prefix.data);
     free(rules->all);
-    *rules = (struct rules){.count = 0};
+    *rules = (struct rules){};
 }
 
 const struct rule *rules_find_covering(const struct rules *rules, struct bytes prefix)

@@ -16,7 +16,7 @@ Test(ascii, only_letters_digits_and_the_named_characters_stay_plain)
 Test(ascii, a_strbuf_grows_for_its_escapes)
 {
     static const uint8_t zeros[1000];
-    struct strbuf text = {.count = 0};
+    struct strbuf text = {};
     strbuf_add_escaped(&text, bytes_of("a-_./"));
     cr_assert_str_eq((const char *)text.data, "a-_%2E%2F");
 

@@ -25,6 +25,6 @@ Test(buf, lives_until_the_last_reference)
 
 Test(buf, acquire_of_nothing_held_stops_the_process, .signal = SIGABRT)
 {
-    struct buf buf = {.refs_count = 0};
+    struct buf buf = {};
     (void)buf_acquire(&buf);
 }

@@ -1,7 +1,6 @@
 /* Tests of crash points, the named places at which a test can crash the process. */
 
 #include <signal.h>
-#include <stdbool.h>
 #include <string.h>
 
 #include "tests/lib/unit.h"

@@ -13,7 +13,7 @@ Test(histogram, bounds_rise_and_hold_their_values)
 Test(histogram, quantile_is_within_a_quarter)
 {
     for (uint64_t value = 1; value < 10000000; value = value * 3 + 1) {
-        struct histogram histogram = {.count = 0};
+        struct histogram histogram = {};
         for (int i = 0; i < 100; i++) histogram_add(&histogram, value);
         histogram_add(&histogram, value * 100);
         uint64_t p50 = histogram_quantile_us(&histogram, 500);
@@ -24,6 +24,6 @@ Test(histogram, quantile_is_within_a_quarter)
 
 Test(histogram, empty_has_quantile_zero)
 {
-    struct histogram histogram = {.count = 0};
+    struct histogram histogram = {};
     cr_assert_eq(histogram_quantile_us(&histogram, 990), 0);
 }

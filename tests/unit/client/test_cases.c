@@ -127,7 +127,7 @@ Test(cases, replicas)
     json_t *row;
     for (size_t i = 0; (row = row_of("replicas", i)) != NULL; i++) {
         struct client_replicas *replicas = client_replicas_create(tablets, NULL);
-        uint64_t began_ns[3][16] = {{0}};
+        uint64_t began_ns[3][16] = {};
         const json_t *steps = json_object_get(row, "steps");
         for (size_t k = 0; k < json_array_size(steps); k++)
             run_step(replicas, json_string_value(json_array_get(steps, k)), began_ns);
@@ -171,7 +171,7 @@ Test(cases, tablets_escapes_etags_and_endpoints)
     }
     for (size_t i = 0; (row = row_of("etags", i)) != NULL; i++) {
         char line[64];
-        struct trilith_response response = {.revision = 0};
+        struct trilith_response response = {};
         snprintf(line, sizeof line, "ETag: %s\r\n", text_of(row, "etag"));
         client_on_header(line, 1, strlen(line), &response);
         cr_assert_eq(response.revision, strtoull(text_of(row, "revision"), NULL, 10), "%s", line);

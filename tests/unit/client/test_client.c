@@ -19,7 +19,7 @@
 
 Test(client, scan_path_has_what_is_asked_for_and_no_more)
 {
-    char *path = client_scan_path(&(struct trilith_scan_options){.prefix = NULL}, NULL, 0);
+    char *path = client_scan_path(&(struct trilith_scan_options){}, NULL, 0);
     cr_assert_str_eq(path, "/v1/kv?");
     free(path);
     path = client_scan_path(&(struct trilith_scan_options){.prefix = "a b",
@@ -229,7 +229,7 @@ static void *serve_and_die(void *context)
 
 Test(client, a_write_that_is_lost_on_a_reused_connection_is_unknown, .timeout = 600)
 {
-    static struct server server = {.responses_count = 0};
+    static struct server server = {};
     pthread_t thread;
     server_start(&server, &thread);
     cr_assert_eq(pthread_join(thread, NULL), 0);
@@ -415,7 +415,7 @@ Test(client, node_that_accepts_and_never_responds_is_left_for_the_next, .timeout
 static uint32_t ask_slow_node(bool count_only, uint32_t silence_s)
 {
     struct server slow = {.responses = {ok_response}, .responses_count = 1, .delay_s = 2};
-    struct server other = {.responses_count = 0};
+    struct server other = {};
     pthread_t threads[2];
     server_start(&slow, &threads[0]);
     server_start(&other, &threads[1]);
@@ -477,7 +477,7 @@ static void *serve_slowly(void *context)
 /* Checks that an upload needs one attempt, although it takes longer than the idle timeout. */
 static void expect_slow_upload(bool is_routed)
 {
-    struct server server = {.responses_count = 0};
+    struct server server = {};
     pthread_t thread;
     server_start(&server, &thread);
     cr_assert_eq(pthread_join(thread, NULL), 0);
@@ -538,7 +538,7 @@ Test(client, failed_condition_is_returned_whatever_bytes_else_has_read, .timeout
 Test(client, transaction_above_the_limit_is_not_sent, .timeout = 600)
 {
     static char json[4 * 1024 * 1024 + 1];
-    struct server server = {.responses_count = 0};
+    struct server server = {};
     pthread_t thread;
     server_start(&server, &thread);
     struct trilith_client *client = trilith_client_create(server.endpoint, 3000);

@@ -102,7 +102,7 @@ Test(credentials, options_override_variables)
     unsetenv("TRILITH_SECRET_FILE");
     unsetenv("TRILITH_CLIENT_CERT");
     unsetenv("TRILITH_CLIENT_KEY");
-    struct trilith_credentials_options options = {.token = NULL};
+    struct trilith_credentials_options options = {};
     cr_assert(!trilith_credentials_complete(&options));
     setenv("TRILITH_TOKEN_FILE", "t", 1);
     setenv("TRILITH_CA", "c", 1);

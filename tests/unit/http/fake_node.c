@@ -327,7 +327,7 @@ bool node_is_disk_full(const struct node *node)
 void inquiries_set_handlers(struct pump *pump, const struct inquiry_handlers *handlers)
 {
     (void)pump;
-    fake.inquiries = handlers != NULL ? *handlers : (struct inquiry_handlers){0};
+    fake.inquiries = handlers != NULL ? *handlers : (struct inquiry_handlers){};
 }
 
 void inquiries_send(struct pump *pump, raft_id member, const struct inquiry *inquiry, uint64_t id)
@@ -379,7 +379,7 @@ void pump_ping_peers(struct pump *pump)
 struct pump_disk_times pump_get_disk_times(const struct pump *pump)
 {
     (void)pump;
-    return (struct pump_disk_times){.is_known = false};
+    return (struct pump_disk_times){};
 }
 
 /* ---- fake implementation of node.h ---- */

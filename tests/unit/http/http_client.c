@@ -210,7 +210,7 @@ bool client_sees_end(int fd)
 struct response *client_receive(int fd, bool has_body)
 {
     static struct response response;
-    response = (struct response){.status = 0};
+    response = (struct response){};
     size_t have = 0;
     char *end = NULL;
     while (end == NULL) {

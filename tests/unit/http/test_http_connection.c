@@ -463,7 +463,7 @@ Test(http_connection, a_page_of_the_log_reserves_its_encoded_size)
     for (uint32_t i = 0; i < TL_COUNT_OF(entries); i++) {
         entries[i] = command_encode(&command);
         struct entry_header entry = {.group = 1, .index = i + 1, .term = 1};
-        entry_seal(entries[i], (struct hash128){0}, &entry);
+        entry_seal(entries[i], (struct hash128){}, &entry);
     }
     fake.log = (struct node_log_query){.entries = entries, .entries_count = TL_COUNT_OF(entries)};
     expect_limit_by_encoded_size("GET", "/v1/log", NULL);

@@ -148,7 +148,7 @@ Test(http_head, chunks_are_read_in_one_way_only)
     for (size_t i = 0; i < TL_COUNT_OF(bodies); i++) {
         struct bytes body = bytes_of(bodies[i].body);
         for (size_t at = 0; at <= body.count; at++) {
-            struct chunks chunks = {0};
+            struct chunks chunks = {};
             chunks_check(&chunks, bytes_make(body.data, at));
             chunks_check(&chunks, bytes_skip(body, at));
             cr_assert_eq((int)chunks.state, bodies[i].state, "%zu, divided at %zu", i, at);

@@ -31,7 +31,7 @@ static void assert_same_value(struct json_reader *reader, const json_t *expected
         json_reader_enter(reader);
         while (json_reader_more(reader)) {
             struct json_string name = json_reader_name(reader);
-            char text[64] = {0};
+            char text[64] = {};
             cr_assert_lt(name.raw.count, sizeof text);
             (void)json_string_decode(name, (uint8_t *)text);
             const json_t *value = json_object_get(expected, text);
@@ -54,7 +54,7 @@ static void assert_same_value(struct json_reader *reader, const json_t *expected
         return;
     case JSON_KIND_NUMBER: {
         struct bytes number = json_reader_number(reader);
-        char text[64] = {0};
+        char text[64] = {};
         cr_assert_lt(number.count, sizeof text);
         memcpy(text, number.data, number.count);
         cr_assert_eq(strtod(text, NULL), json_number_value(expected));

@@ -69,7 +69,7 @@ static void write_row(struct buf *rows, const struct model_row *row)
 {
     static const uint8_t value[64];
     struct row_header header = {.revision = 2, .version = 1, .value_bytes = row->value_bytes};
-    uint8_t encoded[ROW_HEADER_BYTES + sizeof value] = {0};
+    uint8_t encoded[ROW_HEADER_BYTES + sizeof value] = {};
     row_encode_head(&header, bytes_make(NULL, 0), encoded);
     fetch_row_write(rows, bytes_of(row->key), bytes_make(encoded, row_bytes(&header)));
 }

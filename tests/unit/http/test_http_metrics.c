@@ -22,7 +22,7 @@ Test(renewal, a_certificate_counts_until_it_has_been_unused_for_a_period)
 {
     const struct validity old = {0, 100 * DAY_S};
     const struct validity renewed = {99 * DAY_S, 200 * DAY_S};
-    struct recent_certificates recent = {0};
+    struct recent_certificates recent = {};
     int64_t now_s = renewed.begin_s;
     recent_certificates_add(&recent, old, now_s);
     for (int period = 0; period < 3; period++, now_s += RENEWAL_PERIOD_S) {

@@ -18,7 +18,7 @@ static bool pass(struct saturation *saturation, int count, int log_percent, int 
 
 Test(saturation, needs_long_waits_of_the_log_or_of_the_flushes)
 {
-    struct saturation saturation = {0};
+    struct saturation saturation = {};
     cr_assert_not(pass(&saturation, 20, 24, 66));
     cr_assert(pass(&saturation, 20, 25, 0));
     cr_assert(pass(&saturation, 20, 0, 67));
@@ -27,7 +27,7 @@ Test(saturation, needs_long_waits_of_the_log_or_of_the_flushes)
 
 Test(saturation, ignores_bursts_and_short_pauses)
 {
-    struct saturation saturation = {0};
+    struct saturation saturation = {};
     for (int i = 0; i < 5; i++) {
         cr_assert_not(pass(&saturation, 4, 0, 0));
         cr_assert_not(pass(&saturation, 8, 100, 100));
@@ -39,9 +39,9 @@ Test(saturation, ignores_bursts_and_short_pauses)
 
 Test(saturation, counts_no_wait_next_to_an_unknown_sample)
 {
-    struct saturation saturation = {0};
+    struct saturation saturation = {};
     cr_assert_not(pass(&saturation, 5, -50, 0));
-    saturation_add(&saturation, 6 * SATURATION_PERIOD_NS, (struct pump_disk_times){0});
+    saturation_add(&saturation, 6 * SATURATION_PERIOD_NS, (struct pump_disk_times){});
     cr_assert_not(pass(&saturation, 1, 100, 100));
     cr_assert_eq(saturation.periods, 0);
 }

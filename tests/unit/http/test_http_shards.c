@@ -452,7 +452,7 @@ Test(http_shards, a_page_may_be_of_one_tablet)
     add_rows(100, "k");
     fake_add_row("binary", "v", 2);
     /* The number of rows scanned from remote tablets (index 0) and local tablets (index 1). */
-    uint32_t counts[2] = {0};
+    uint32_t counts[2] = {};
     for (raft_group group = 1; group <= TABLETS_COUNT; group++) {
         char target[64];
         (void)snprintf(target, sizeof target, "/v1/kv?limit=1000&content_types=1&group=%u",

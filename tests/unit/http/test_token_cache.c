@@ -178,7 +178,7 @@ static void assert_equal_to_full_load(struct prng *prng)
     cr_assert(token_cache_refresh(server));
     struct http_server *fresh = xmalloc(sizeof *fresh);
     *fresh = *server;
-    fresh->tokens = (struct token_cache){.count = 0};
+    fresh->tokens = (struct token_cache){};
     cr_assert(token_cache_refresh(fresh));
 
     assert_same_rows(&server->tokens, &fresh->tokens);

@@ -254,7 +254,7 @@ enum tl_err kv_fixture_apply(struct kv_fixture *fixture, struct buf *entry,
 
 static void assert_sums_are_right(const struct kv_fixture *fixture)
 {
-    struct table_sums sums = {.items_count = 0};
+    struct table_sums sums = {};
     const char *reason = NULL;
     for (size_t i = 0; i < fixture->table->items_count && reason == NULL; i++) {
         const struct item *item = &fixture->table->items[i];

@@ -93,7 +93,7 @@ static struct txn_result result_at(const struct kv_result *result, uint32_t posi
 
 static struct row_header header_of(const char *key)
 {
-    struct row_header header = {.revision = 0};
+    struct row_header header = {};
     struct bytes type, value;
     (void)kv_fixture_row(&fixture, key, &header, &type, &value);
     return header;

@@ -133,8 +133,8 @@ static struct kv_result decide(uint64_t start_us, struct txn_op op, uint64_t ide
 
 static struct kv_result resolve(uint64_t start_us)
 {
-    return run_step((struct command){.type = COMMAND_RESOLVE}, start_us,
-                    (struct attempt_step){.home = 0}, NULL);
+    return run_step((struct command){.type = COMMAND_RESOLVE}, start_us, (struct attempt_step){},
+                    NULL);
 }
 
 /* ---- a tablet that takes part in a cross-tablet transaction ---- */

@@ -7,6 +7,7 @@
 
 #include <errno.h>
 #include <jansson.h>
+#include <stdckdint.h>
 #include <stdlib.h>
 
 #include "kv_fixture.h"
@@ -165,11 +166,10 @@ static enum kv_status model_increment(const struct model_row *row, const struct 
     } else {
         out_row->content_type = "text/plain";
     }
-    if (command->increment > 0 ? number > INT64_MAX - command->increment
-                               : number < INT64_MIN - command->increment) {
+    if (ckd_add(&number, number, command->increment)) {
         return KV_OVERFLOW;
     }
-    *out_number = number + command->increment;
+    *out_number = number;
     (void)snprintf(out_row->value, MODEL_VALUE_BYTES_MAX, "%lld", (long long)*out_number);
     return row->is_there ? KV_REPLACED : KV_CREATED;
 }

@@ -181,21 +181,21 @@ Test(kv_txn, every_condition_holds_and_fails)
         } condition;
         bool holds;
     } cases[] = {
-        {{TXN_IF_REVISION, TXN_EQUAL, 2, bytes_of("a"), {0}}, true},
-        {{TXN_IF_REVISION, TXN_EQUAL, 3, bytes_of("a"), {0}}, false},
-        {{TXN_IF_REVISION, TXN_EQUAL, 0, bytes_of("b"), {0}}, true},
-        {{TXN_IF_REVISION, TXN_EQUAL, 0, bytes_of("a"), {0}}, false},
-        {{TXN_IF_VERSION, TXN_EQUAL, 1, bytes_of("a"), {0}}, true},
-        {{TXN_IF_VERSION, TXN_EQUAL, 2, bytes_of("a"), {0}}, false},
-        {{TXN_IF_VERSION, TXN_EQUAL, 0, bytes_of("b"), {0}}, true},
+        {{TXN_IF_REVISION, TXN_EQUAL, 2, bytes_of("a"), {}}, true},
+        {{TXN_IF_REVISION, TXN_EQUAL, 3, bytes_of("a"), {}}, false},
+        {{TXN_IF_REVISION, TXN_EQUAL, 0, bytes_of("b"), {}}, true},
+        {{TXN_IF_REVISION, TXN_EQUAL, 0, bytes_of("a"), {}}, false},
+        {{TXN_IF_VERSION, TXN_EQUAL, 1, bytes_of("a"), {}}, true},
+        {{TXN_IF_VERSION, TXN_EQUAL, 2, bytes_of("a"), {}}, false},
+        {{TXN_IF_VERSION, TXN_EQUAL, 0, bytes_of("b"), {}}, true},
         {{TXN_IF_VALUE, TXN_EQUAL, 0, bytes_of("a"), bytes_of("one")}, true},
         {{TXN_IF_VALUE, TXN_EQUAL, 0, bytes_of("a"), bytes_of("two")}, false},
         {{TXN_IF_VALUE, TXN_EQUAL, 0, bytes_of("a"), bytes_of("on")}, false},
         {{TXN_IF_VALUE, TXN_EQUAL, 0, bytes_of("b"), bytes_of("")}, false},
-        {{TXN_IF_EXISTS, TXN_EQUAL, 1, bytes_of("a"), {0}}, true},
-        {{TXN_IF_EXISTS, TXN_EQUAL, 0, bytes_of("a"), {0}}, false},
-        {{TXN_IF_EXISTS, TXN_EQUAL, 1, bytes_of("b"), {0}}, false},
-        {{TXN_IF_EXISTS, TXN_EQUAL, 0, bytes_of("b"), {0}}, true},
+        {{TXN_IF_EXISTS, TXN_EQUAL, 1, bytes_of("a"), {}}, true},
+        {{TXN_IF_EXISTS, TXN_EQUAL, 0, bytes_of("a"), {}}, false},
+        {{TXN_IF_EXISTS, TXN_EQUAL, 1, bytes_of("b"), {}}, false},
+        {{TXN_IF_EXISTS, TXN_EQUAL, 0, bytes_of("b"), {}}, true},
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         txn->conditions_count = 1;

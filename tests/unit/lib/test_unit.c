@@ -81,7 +81,7 @@ Test(unit, a_failed_assertion_ends_the_test)
     abort();
 }
 
-__attribute__((weak)) void __lsan_do_leak_check(void);
+[[gnu::weak]] void __lsan_do_leak_check(void);
 
 Test(unit, a_leak_ends_the_process_with_a_signal, .signal = SIGTRAP)
 {

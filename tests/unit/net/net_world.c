@@ -481,7 +481,7 @@ struct pump *world_open_at(uint8_t number, const char *listen_host, uint16_t *po
         .credentials = world_credentials,
     };
     struct pump *pump = NULL;
-    struct tl_fault fault = {.group = 0};
+    struct tl_fault fault = {};
     cr_assert_eq(pump_open(&options, &world_loop, &pump, &fault), TL_OK, "%s", fault.reason);
     /* Tests call liveness_tick() themselves, so that no keepalive arrives unexpectedly. */
     cr_assert_eq(uv_timer_stop(&pump->transport.liveness_timer), 0);

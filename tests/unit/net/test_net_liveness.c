@@ -25,7 +25,7 @@ static bool are_up(void *context)
 static void setup(void)
 {
     const uint8_t numbers[2] = {1, 2};
-    uint16_t ports[2] = {0};
+    uint16_t ports[2] = {};
     world_init();
     low = world_open(1, &ports[0]);
     high = world_open(2, &ports[1]);

@@ -406,7 +406,7 @@ Test(net_names, connection_to_itself_is_none_and_leaves_the_port_to_its_owner)
     is_given_its_target = false;
     cr_assert_eq(pump_node(low)->bootstrap_refusals_count, 1);
     struct listen_sockets sockets;
-    struct tl_fault fault = {.group = 0};
+    struct tl_fault fault = {};
     cr_assert_eq(listen_sockets_open("127.0.0.1", ports[1], &sockets, &fault), TL_OK, "%s",
                  fault.reason);
     listen_sockets_close(&sockets);
@@ -471,7 +471,7 @@ Test(net_names, address_that_is_not_of_this_machine_is_left_out)
     world_close(pump);
     names_set("own.test", "192.0.2.1");
     struct listen_sockets sockets;
-    struct tl_fault fault = {.group = 0};
+    struct tl_fault fault = {};
     cr_assert_eq(listen_sockets_open("own.test", port, &sockets, &fault), TL_ERR_NOT_FOUND);
     cr_assert_neq(strstr(fault.reason, "assign"), NULL, "%s", fault.reason);
 }
@@ -479,7 +479,7 @@ Test(net_names, address_that_is_not_of_this_machine_is_left_out)
 Test(net_names, address_in_use_fails_and_leaves_nothing_open)
 {
     struct listen_sockets sockets;
-    struct tl_fault fault = {.group = 0};
+    struct tl_fault fault = {};
     names_set("own.test", "127.0.0.3 127.0.0.1");
     cr_assert_eq(listen_sockets_open("own.test", ports[0], &sockets, &fault), TL_ERR_IN_USE);
     cr_assert_neq(strstr(fault.reason, "in use"), NULL, "%s", fault.reason);
@@ -494,7 +494,7 @@ Test(net_ipv6, every_address_means_both_families)
     for (uint32_t i = 0; i < TL_COUNT_OF(hosts); i++) {
         uint16_t port = world_free_port();
         struct listen_sockets sockets;
-        struct tl_fault fault = {.group = 0};
+        struct tl_fault fault = {};
         cr_assert_eq(listen_sockets_open(hosts[i], port, &sockets, &fault), TL_OK);
         cr_expect(can_connect(AF_INET6, "::1", port));
         cr_expect(can_connect(AF_INET, "127.0.0.1", port));
@@ -506,7 +506,7 @@ Test(net_ipv6, bound_addresses_are_logged_as_they_are)
 {
     uint16_t port = world_free_port();
     struct listen_sockets sockets;
-    struct tl_fault fault = {.group = 0};
+    struct tl_fault fault = {};
     char text[LISTEN_TEXT_BYTES];
     char expected[64];
     names_set("own.test", "127.0.1.1 ::1");

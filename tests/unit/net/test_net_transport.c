@@ -147,7 +147,7 @@ Test(net_transport, busy_peer_port_fails_the_open_and_leaves_nothing)
     (void)snprintf(address, sizeof address, "127.0.0.1:%u", (unsigned)ports[0]);
     const struct pump_options options = {.node = {.peer_address = address}};
     struct pump *pump = NULL;
-    struct tl_fault fault = {.group = 0};
+    struct tl_fault fault = {};
     cr_assert_eq(pump_open(&options, &world_loop, &pump, &fault), TL_ERR_IN_USE);
     cr_assert_null(pump);
     cr_assert_neq(strstr(fault.reason, "in use"), NULL, "%s", fault.reason);
@@ -381,7 +381,7 @@ static void say_hello(int fd, uint8_t cluster, uint8_t from, uint8_t to, enum pe
 static struct hello receive_hello(int fd)
 {
     uint8_t bytes[1024];
-    struct hello hello = {.class = 0};
+    struct hello hello = {};
     ssize_t count = recv(fd, bytes, sizeof bytes, MSG_DONTWAIT);
     cr_assert_gt(count, (ssize_t)FRAME_HEADER_BYTES, "no hello");
     struct bytes payload =
@@ -763,7 +763,7 @@ Test(net_transport, large_frames_are_sent_in_parts)
     struct buf *frame = world_frame(300000, 1);
     cr_assert(send_to(high, 1, PEER_CLASS_RAFT, buf_acquire(frame)));
     pump_wake(high);
-    struct reassembly reassembly = {.bytes = NULL};
+    struct reassembly reassembly = {};
     enum tl_err err = TL_ERR_NOT_FOUND;
     static uint8_t bytes[FRAME_PART_BYTES_MAX];
     while (err == TL_ERR_NOT_FOUND) {

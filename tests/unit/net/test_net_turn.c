@@ -411,7 +411,7 @@ Test(net_turn, jobs_under_way_are_completed_before_on_stopped)
 /* Returns how many of 100,000 lookups are prefetched if one in `interval` misses the page cache. */
 static uint32_t count_prefetched(uint32_t interval)
 {
-    struct node_prefetch_job lookup = {0};
+    struct node_prefetch_job lookup = {};
     uint32_t count = 0;
     for (uint32_t i = 0; i < 100000; i++) {
         count += pump->cold_lookups_count > 0;

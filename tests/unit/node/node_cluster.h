@@ -149,7 +149,7 @@ void site_join(struct site *site, const struct site *through);
 void site_wait_to_be_added(struct site *site);
 
 void site_start(struct site *site); /* Starts a node, and asserts that it opens successfully. */
-TL_MUST_CHECK enum tl_err site_try_start(struct site *site);
+enum tl_err site_try_start(struct site *site);
 void site_kill(struct site *site); /* Stops a node as in a crash, discarding its queued work. */
 void site_empty_disk(struct site *site);
 /* Commits the `count` oldest of the node's delayed log batches. */
@@ -191,8 +191,8 @@ struct write_op {
  * means that the write has none. */
 struct buf *write_op_entry(const char *key, const char *value, bool is_append,
                            uint64_t idempotency_key, uint64_t causal_token_us);
-TL_MUST_CHECK enum tl_err write_op_start(struct write_op *write_op, struct site *site,
-                                         struct buf *entry, uint64_t timeout_ns);
+enum tl_err write_op_start(struct write_op *write_op, struct site *site, struct buf *entry,
+                           uint64_t timeout_ns);
 bool write_op_is_done(void *write_op);
 /* Puts a value through the given node, and runs the cluster until the write completes. */
 enum tl_err site_put(struct site *site, const char *key, const char *value,
@@ -205,9 +205,9 @@ struct read_op {
     enum tl_err err;
     bool is_ready_at_once;
 };
-TL_MUST_CHECK enum tl_err read_op_start(struct read_op *read_op, struct site *site,
-                                        enum node_consistency consistency, uint64_t causal_token_us,
-                                        uint64_t timeout_ns);
+enum tl_err read_op_start(struct read_op *read_op, struct site *site,
+                          enum node_consistency consistency, uint64_t causal_token_us,
+                          uint64_t timeout_ns);
 bool read_op_is_done(void *read_op);
 
 /* A leadership transfer and its result. */
@@ -218,8 +218,7 @@ struct handover {
 };
 /* Asks the node `site` to transfer the data group's leadership to `to`, or to the best voter if
  * `to` is NULL. */
-TL_MUST_CHECK enum tl_err handover_start(struct handover *handover, struct site *site,
-                                         const struct site *to);
+enum tl_err handover_start(struct handover *handover, struct site *site, const struct site *to);
 void handover_await(struct handover *handover, struct site *site);
 /* Requests a leadership transfer, waits for it to end, and returns the result. */
 struct handover site_hand_over(struct site *site, const struct site *to);
@@ -232,8 +231,8 @@ struct request {
 };
 /* Submits a membership or shard change at the node `at`, filling in its address and callback.
  * `about` is the affected node, or NULL for a cluster-wide change. */
-TL_MUST_CHECK enum tl_err request_change(struct request *request, struct site *at,
-                                         struct node_change change, const struct site *about);
+enum tl_err request_change(struct request *request, struct site *at, struct node_change change,
+                           const struct site *about);
 bool request_is_over(void *request);
 
 /* Returns the key's current value on this node in a static buffer, or NULL if the key is absent. */

@@ -40,7 +40,7 @@ Test(flush_sweeping, a_flood_sweeps_from_its_second_flush_on)
 Test(flush_sweeping, flushes_that_keep_up_do_not_sweep)
 {
     cr_assert_eq(count_sweeps(100, 1200, VOLUME_PAGE_NS), 0);
-    sweeping = (struct flush_sweeping){0};
+    sweeping = (struct flush_sweeping){};
     cr_assert_eq(count_sweeps(100, 10000, FAST_PAGE_NS), 0);
 }
 
@@ -101,7 +101,7 @@ Test(flush_sizing, every_steady_load_settles)
 {
     for (uint64_t page_ns = 10000; page_ns < 2000000; page_ns += page_ns / 8) {
         for (uint64_t rate = 10; rate < 100000; rate += rate / 8) {
-            sizing = (struct flush_sizing){0};
+            sizing = (struct flush_sizing){};
             cr_assert_leq(run_load(100, rate, page_ns), 1, "%llu pages a second of %llu ns",
                           (unsigned long long)rate, (unsigned long long)page_ns);
         }

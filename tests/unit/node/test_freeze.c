@@ -46,8 +46,8 @@ Test(freeze, reasons)
         bool is_large;
         enum freeze_reason reason;
     } cases[] = {
-        {"young", 5 * S - 1, {0}, false, FREEZE_NONE},
-        {"old", 5 * S, {0}, false, FREEZE_AGED},
+        {"young", 5 * S - 1, {}, false, FREEZE_NONE},
+        {"old", 5 * S, {}, false, FREEZE_AGED},
         {"old, behind a flush", LATER, {.frozen_count = 1}, false, FREEZE_NONE},
         {"small", 0, {SMALL}, false, FREEZE_SMALL},
         {"small, may grow", 0, {SMALL}, true, FREEZE_NONE},
@@ -108,9 +108,9 @@ Test(freeze, ages)
         {"ticks", 3600 * S, 0, {.content = MEMTABLE_TICKS}, {.busy_until_ns = LATER}},
         {"leaving and young", 5 * S, 0, {.is_leaving = true}, {.is_sharded = false}},
         {"leaving and old", 60 * S, 5 * S, {.is_leaving = true}, {.is_sharded = false}},
-        {"busy", 30 * S, 0, {0}, {.busy_until_ns = LATER}},
-        {"busy for a while", 8 * S, 0, {0}, {.busy_until_ns = 8 * S}},
-        {"busy, ample memory", 120 * S, 0, {0}, {.busy_until_ns = LATER, .full.bytes = 128 * MIB}},
+        {"busy", 30 * S, 0, {}, {.busy_until_ns = LATER}},
+        {"busy for a while", 8 * S, 0, {}, {.busy_until_ns = 8 * S}},
+        {"busy, ample memory", 120 * S, 0, {}, {.busy_until_ns = LATER, .full.bytes = 128 * MIB}},
         {"busy, a long log",
          30 * S,
          0,
@@ -186,7 +186,7 @@ Test(freeze, half_a_mib_makes_a_group_busy_and_in_a_second_the_node)
     cr_assert_not(freeze_is_busy_group(512 * KIB, 1));
     cr_assert(freeze_is_busy_group(512 * KIB + 1, 1));
 
-    struct freeze_load load = {0};
+    struct freeze_load load = {};
     freeze_load_record(&load, 512 * KIB, 5 * S, 1, 2 * S);
     cr_assert_eq(load.busy_until_ns, 0, "too slow");
     freeze_load_record(&load, MIB - 1, 5 * S, 1, 3 * S);

@@ -94,7 +94,7 @@ Test(node_bootstrap, two_addresses_of_one_store_are_not_formed_with)
     struct cluster *cluster = cluster_create(2);
     site_start_all(cluster);
     struct site *site = &cluster->sites[0];
-    struct bootstrap_message note = {.store_id = {{0}}};
+    struct bootstrap_message note = {};
     struct node_status status;
     node_get_status(site->node, &status);
     note.store_id = status.store_id;

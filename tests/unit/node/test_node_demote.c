@@ -391,7 +391,7 @@ Test(node_demote, a_returned_member_does_not_trust_its_old_configuration)
 
     /* The node has the placement, and no leader has reported to it. */
     cr_assert_neq(placement_replica(site->node->placement, 1, site->id)->left, 0);
-    node_find_route(site->node, 1)->report = (struct received_report){0};
+    node_find_route(site->node, 1)->report = (struct received_report){};
     cr_assert(node_get_quorum(site->node, 1).is_unknown);
     cluster_destroy(cluster);
 }

@@ -11,7 +11,7 @@ static struct raft_conf conf_of(struct site *site, raft_group group)
 {
     struct node_group_status status;
     node_get_group_status(site->node, group, &status);
-    return status.raft.is_conf_committed ? status.raft.conf : (struct raft_conf){.voters_count = 0};
+    return status.raft.is_conf_committed ? status.raft.conf : (struct raft_conf){};
 }
 
 /* An expected membership: the listed nodes are the only members and the only voters of the metadata

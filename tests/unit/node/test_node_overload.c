@@ -65,7 +65,7 @@ struct tally {
 static struct tally write_for(uint32_t seconds)
 {
     static uint32_t number;
-    struct tally tally = {0};
+    struct tally tally = {};
     for (uint64_t end_ns = cluster->now_ns + seconds * CLUSTER_S; cluster->now_ns < end_ns;) {
         for (struct write_op *client = clients; client < clients + CLIENTS_COUNT; client++) {
             if (client->calls_count == 0) {

@@ -81,7 +81,7 @@ Test(node_readiness, a_follower_that_needs_a_snapshot_is_not_caught_up)
     cluster_pass(cluster, CLUSTER_S);
     raft_index last = site_applied(follower);
     site_kill(follower);
-    struct node_group_status status = {.raft.first = 0};
+    struct node_group_status status = {};
     for (uint32_t i = 0; status.raft.first <= last + 1; i++) {
         cr_assert_lt(i, 5000, "the log is not compacted");
         cr_assert_eq(site_put(leader, "a", "2", NULL), TL_OK);

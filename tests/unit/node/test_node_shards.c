@@ -82,7 +82,7 @@ static bool is_fetched(void *context)
 static void start_fetch(struct fetch_op *fetch_op, struct site *site, const char *key,
                         uint64_t timeout_ns)
 {
-    *fetch_op = (struct fetch_op){.calls_count = 0};
+    *fetch_op = (struct fetch_op){};
     fetch_op->fetch = (struct node_fetch){
         .query = {.group = tablet_of_key(bytes_of(key)), .kind = FETCH_ROW, .key = bytes_of(key)},
         .deadline_ns = site->cluster->now_ns + timeout_ns,

@@ -157,7 +157,7 @@ static struct sweep flush_with(struct gap_counts gaps)
 
 static struct sweep next_sweep(void)
 {
-    return flush_with((struct gap_counts){0});
+    return flush_with((struct gap_counts){});
 }
 
 Test(node_slow_flush, flushes_sweep_only_while_they_fall_behind)

@@ -476,7 +476,7 @@ static bool finish_with_failing_call(struct site *site, uint32_t n)
 {
     struct node_snapshot_job *job = site->snapshots[0];
     site->snapshots_count = 0;
-    struct tl_fault fault = {0};
+    struct tl_fault fault = {};
     lmdb_fault_arm(n, EMFILE, LMDB_FAULT_WITHOUT_EFFECT);
     enum tl_err err = node_snapshot_job_run(job, &fault);
     bool has_failed = lmdb_fault_disarm();
@@ -524,7 +524,7 @@ Test(node_snapshot, log_gets_shorter_when_the_sender_is_heard_to_lead)
     scene.leader = cluster_await_leader(scene.cluster);
     struct node_group_status before;
     site_status(away, &before);
-    struct node_group_status theirs = {.raft.first = 0};
+    struct node_group_status theirs = {};
     for (uint32_t i = 0; i < 20 && theirs.raft.first <= before.raft.commit + 1; i++) {
         put_rows(&scene, 0, 5);
         cluster_pass(scene.cluster, 100 * CLUSTER_MS);

@@ -373,7 +373,7 @@ static void lose_reply(struct cluster *cluster, struct site *site)
     keep(site, "a", "1", KV_CREATED);
     struct site *leader = &cluster->sites[cluster_await_leader(cluster)];
     cluster_heal(cluster);
-    struct node_group_status status = {.group = 0};
+    struct node_group_status status = {};
     for (uint32_t i = 0; i < 100000 && status.state.records_next == 0; i++) {
         if (!cluster_step(cluster)) cluster->now_ns += CLUSTER_MS;
         site_status(leader, &status);

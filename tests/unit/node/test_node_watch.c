@@ -50,7 +50,7 @@ Test(node_watch, the_most_watches_are_served_in_many_turns)
     struct site *site = &cluster->sites[cluster_form(cluster)];
     struct kv_result result;
     cr_assert_eq(site_put(site, "a", "1", &result), TL_OK);
-    struct tally tally = {0};
+    struct tally tally = {};
     struct node_watch *watches = calloc(NODE_WATCHES_MAX + 1, sizeof *watches);
     uint32_t count = 0;
     while (count < NODE_WATCHES_MAX && watch_open(&watches[count], site, &tally) == TL_OK) count++;
@@ -84,7 +84,7 @@ Test(node_watch, a_revision_that_exceeds_a_message_is_not_split)
     cr_assert_eq(write_op_start(&write_op, site, command_encode(&command), CLUSTER_S), TL_OK);
     struct kv_result result;
     cr_assert_eq(site_put(site, "d", "1", &result), TL_OK);
-    struct tally tally = {0};
+    struct tally tally = {};
     struct node_watch watch;
     cr_assert_eq(watch_open(&watch, site, &tally), TL_OK);
     node_turn(site->node);
@@ -102,7 +102,7 @@ Test(node_watch, a_stopping_node_ends_its_watches)
 {
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[cluster_form(cluster)];
-    struct tally tally = {0};
+    struct tally tally = {};
     struct node_watch watch;
     cr_assert_eq(watch_open(&watch, site, &tally), TL_OK);
     node_turn(site->node);
@@ -157,7 +157,7 @@ static void begin_old(void)
         (void)snprintf(key, sizeof key, "r%02u", i);
         old_position = execute(COMMAND_PUT, key);
     }
-    old_tally = (struct tally){0};
+    old_tally = (struct tally){};
 }
 
 static void end_old(void)
@@ -374,7 +374,7 @@ static uint64_t resume(uint64_t position, uint32_t events_count)
 {
     uint64_t before = proof_items();
     cr_assert_gt(old_first(), position + 1);
-    old_tally = (struct tally){0};
+    old_tally = (struct tally){};
     open_range(&old_watch, position, &old_tally);
     do {
         node_turn(old_site->node);
@@ -486,7 +486,7 @@ static uint32_t catch_up(uint32_t count, const char *start, const char *end, uin
                          uint32_t events_count)
 {
     struct node_watch *watches = calloc(count, sizeof *watches);
-    struct tally tally = {0};
+    struct tally tally = {};
     for (uint32_t i = 0; i < count; i++) {
         open_range(&watches[i], old_position + i * 7 % 100, &tally);
         watches[i].filter = (struct event_filter){.start = bytes_of(start), .end = bytes_of(end)};
@@ -571,7 +571,7 @@ Test(node_old_watch, random_watches_get_all_events_or_end_with_a_reason)
     while (revision < REVISIONS_MAX - 200) {
         revision = write_randomly(&prng, revision, 20);
         struct node_watch watches[WATCHES_COUNT];
-        struct tally tallies[WATCHES_COUNT] = {0};
+        struct tally tallies[WATCHES_COUNT] = {};
         uint64_t newest = revision;
         for (uint32_t i = 0; i < WATCHES_COUNT; i++)
             open_range(&watches[i], newest - i, &tallies[i]);

@@ -15,7 +15,7 @@ static void commits(struct send_rate *rate, uint32_t count, uint64_t spent_us, b
  * usually take 10 ms. */
 static struct send_rate at_full_rate(void)
 {
-    struct send_rate rate = {0};
+    struct send_rate rate = {};
     commits(&rate, 2000, 10000, false);
     send_rate_begin(&rate, SEND_RATE_MAX, 0);
     send_rate_begin(&rate, 0, 0);
@@ -24,7 +24,7 @@ static struct send_rate at_full_rate(void)
 
 Test(send_rate, creeps_up_while_commits_are_as_usual_and_has_an_upper_end)
 {
-    struct send_rate rate = {0};
+    struct send_rate rate = {};
     commits(&rate, 500, 1000, false);
     send_rate_begin(&rate, 0, 0);
     cr_assert_eq(rate.bytes_per_s, SEND_RATE_FIRST);
@@ -47,7 +47,7 @@ Test(send_rate, is_halved_while_commits_are_slow_and_has_a_lower_end)
 
 Test(send_rate, takes_no_cluster_event_of_as_many_slow_commits_as_there_always_are)
 {
-    struct send_rate rate = {0};
+    struct send_rate rate = {};
     for (uint32_t i = 0; i < 500; i++) {
         commits(&rate, 9, 1000, false);
         commits(&rate, 1, 20000, false);
@@ -100,7 +100,7 @@ Test(send_rate, recovers_from_a_stall_within_a_second)
 Test(send_rate, is_halved_by_commits_that_take_longer_than_an_interval)
 {
     for (uint64_t intervals = 1; intervals <= 5; intervals++) {
-        struct send_rate rate = {0};
+        struct send_rate rate = {};
         commits(&rate, 500, 1000, false);
         send_rate_begin(&rate, 0, 0);
         for (uint64_t i = 1; i <= 50; i++) {
@@ -114,7 +114,7 @@ Test(send_rate, is_halved_by_commits_that_take_longer_than_an_interval)
 
 Test(send_rate, goes_up_without_writes)
 {
-    struct send_rate rate = {0};
+    struct send_rate rate = {};
     send_rate_begin(&rate, 0, 0);
     send_rate_adjust(&rate, INTERVAL - 1);
     cr_assert_eq(rate.bytes_per_s, SEND_RATE_FIRST, "not judged yet");
@@ -124,7 +124,7 @@ Test(send_rate, goes_up_without_writes)
 
 Test(send_rate, does_not_fall_below_what_a_transfer_in_a_hurry_asks_for)
 {
-    struct send_rate rate = {0};
+    struct send_rate rate = {};
     commits(&rate, 500, 1000, false);
     send_rate_begin(&rate, 2 * SEND_RATE_FIRST, 0);
     cr_assert_eq(rate.bytes_per_s, 2 * SEND_RATE_FIRST);
@@ -135,7 +135,7 @@ Test(send_rate, does_not_fall_below_what_a_transfer_in_a_hurry_asks_for)
 
 Test(send_rate, of_the_last_transfer_is_kept_for_a_while)
 {
-    struct send_rate rate = {0};
+    struct send_rate rate = {};
     send_rate_begin(&rate, 0, 0);
     for (uint64_t i = 1; i <= 5; i++) send_rate_adjust(&rate, i * INTERVAL);
     uint64_t learned = rate.bytes_per_s;
@@ -149,7 +149,7 @@ Test(send_rate, of_the_last_transfer_is_kept_for_a_while)
 
 Test(send_rate, that_has_fallen_is_kept_too)
 {
-    struct send_rate rate = {0};
+    struct send_rate rate = {};
     commits(&rate, 500, 1000, false);
     send_rate_begin(&rate, 0, 0);
     commits(&rate, 10, 20000, true);
@@ -162,7 +162,7 @@ Test(send_rate, that_has_fallen_is_kept_too)
 
 Test(send_rate, spans_what_the_bytes_take)
 {
-    struct send_rate rate = {0};
+    struct send_rate rate = {};
     send_rate_begin(&rate, 0, 0);
     cr_assert_eq(send_rate_span_ns(&rate, SEND_RATE_FIRST), 1000000000u);
     cr_assert_eq(send_rate_span_ns(&rate, SEND_RATE_FIRST / 4), 250000000u);

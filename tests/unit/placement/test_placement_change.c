@@ -15,7 +15,7 @@ static struct placement placement;
 
 static struct member make_member(uint32_t number, char address)
 {
-    struct member member = {.store_id = {{0}}};
+    struct member member = {};
     snprintf(member.address, sizeof member.address, "%c:1", address);
     snprintf(member.peer_address, sizeof member.peer_address, "%c:2", address);
     put_u32(member.store_id.bytes, number);

@@ -97,7 +97,7 @@ static int32_t tolerance(uint32_t voters, uint32_t size)
 {
     uint32_t working = voters & alive();
     int32_t can_lose = count(working) - (count(voters) / 2 + 1);
-    int32_t zone_counts[26] = {0};
+    int32_t zone_counts[26] = {};
     bool survives = can_lose >= 1;
     for (; working != 0; working &= working - 1) {
         char zone = world.placement.members[__builtin_ctz(working)].member.zone[0];
@@ -384,7 +384,7 @@ static bool apply_event(uint32_t number, const char *joining_zones)
  * depth. */
 static bool is_explored(uint32_t events_count)
 {
-    uint32_t key[1 + TABLETS_COUNT + NODES_MAX] = {0};
+    uint32_t key[1 + TABLETS_COUNT + NODES_MAX] = {};
     for (raft_group group = 0; group <= TABLETS_COUNT; group++) {
         key[group] = (uint32_t)world.placement.vacancies[group] << 2 * NODES_MAX |
                      (uint32_t)wanted_voters(group) << NODES_MAX | world.voters[group];
@@ -445,7 +445,7 @@ static void enumerate(const char *zones, const char *joining_zones)
 {
     const char *events = getenv("HEAL_EVENTS");
     for (uint32_t nodes_count = 3; nodes_count <= NODES_MAX; nodes_count++) {
-        char first[NODES_MAX + 1] = {0};
+        char first[NODES_MAX + 1] = {};
         memcpy(first, zones, nodes_count);
         uint32_t events_count = nodes_count == 3 ? 4 : nodes_count <= 5 ? 3 : 2;
         events_count = UNIT_SIZE(events_count, events_count - 1);

@@ -25,7 +25,7 @@ static uint64_t first_unfilled_epoch = UINT64_MAX;
 
 static struct member make_member(uint32_t number)
 {
-    struct member member = {.store_id = {{0}}};
+    struct member member = {};
     (void)snprintf(member.address, sizeof member.address, "%c:1", letters[number]);
     (void)snprintf(member.peer_address, sizeof member.peer_address, "%c:2", letters[number]);
     put_u32(member.store_id.bytes + RAFT_ID_REPLICA_BITS / 8, number);
@@ -187,7 +187,7 @@ static void check_replicas(raft_group tablet)
 static void check_spread(uint32_t shard)
 {
     uint32_t tablets_count = 0;
-    uint32_t leads_counts[MEMBERS_LAST + 1] = {0};
+    uint32_t leads_counts[MEMBERS_LAST + 1] = {};
     uint32_t own_count = 0;
     uint32_t shards_count = (uint32_t)__builtin_popcount(placement.shards);
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
@@ -536,7 +536,7 @@ static void check_packed(void)
     uint32_t capacity = placement.genesis.replicas_count;
     uint32_t members_count = placement_active_count(&placement);
     cr_assert_eq(shards_count(), (members_count + capacity - 1) / capacity);
-    uint32_t sizes[TABLETS_COUNT + 1] = {0};
+    uint32_t sizes[TABLETS_COUNT + 1] = {};
     for (uint32_t i = 0; i < placement.members_count; i++) sizes[placement.members[i].shard]++;
     cr_assert_eq(sizes[0], 0);
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
@@ -571,7 +571,7 @@ static void change_shards(struct prng *prng)
     if (result.verdict == PLAN_FEW_MEMBERS) return;
     check_plan();
     cr_assert_eq(shards_count(), count);
-    uint32_t sizes[TABLETS_COUNT + 1] = {0};
+    uint32_t sizes[TABLETS_COUNT + 1] = {};
     for (uint32_t i = 0; i < placement.members_count; i++) {
         uint32_t shard = placement.members[i].shard;
         cr_assert_eq(shard == 0, is_dead[i + 1], "the members that are up have shards");
@@ -691,7 +691,7 @@ Test(placement_plan, any_mixture_of_changes_is_planned_or_refused)
 static void expect_counts(uint32_t count, uint32_t least, uint32_t most)
 {
     cr_assert_eq(reshard(count).verdict, PLAN_CHANGED);
-    uint32_t counts[TABLETS_COUNT + 1] = {0};
+    uint32_t counts[TABLETS_COUNT + 1] = {};
     for (int i = 0; i < 600; i++) {
         char key[16];
         (void)snprintf(key, sizeof key, "key%d", i);

@@ -194,7 +194,7 @@ static bool survives(const char *zones)
 /* Returns the number of zones that have a member that is up. */
 static uint32_t count_zones_up(void)
 {
-    bool is_seen[128] = {false};
+    bool is_seen[128] = {};
     uint32_t count = 0;
     for (uint32_t i = 0; i < placement.members_count; i++) {
         if (placement.members[i].role != MEMBER_ACTIVE || !is_up(NULL, store_at(i))) continue;
@@ -212,7 +212,7 @@ static uint32_t count_shards(void)
 
 static bool is_safe(void)
 {
-    return !placement_predict(&placement, (struct member_set){0}).depends_on_zone;
+    return !placement_predict(&placement, (struct member_set){}).depends_on_zone;
 }
 
 /* Fills `zones` with `count` random zones of uneven sizes. */
@@ -236,7 +236,7 @@ static size_t search_group(const char *zones)
 {
     size_t largest = 0;
     for (uint32_t subset = 1; subset < 1u << strlen(zones); subset++) {
-        char group[SMALL_MAX + 1] = {0};
+        char group[SMALL_MAX + 1] = {};
         size_t size = 0;
         for (uint32_t i = 0; zones[i] != '\0'; i++) {
             if ((subset >> i & 1) != 0) group[size++] = zones[i];
@@ -290,8 +290,8 @@ Test(placement_zones, small_clusters_match_an_exhaustive_search)
             CHECK(survives(zones_of(&placement, group)) == (largest > 0));
         }
         CHECK(strlen(zones_of(&placement, 0)) == (largest > 0 ? largest : TL_MIN(count, 7)));
-        size_t sizes[SMALL_MAX] = {0};
-        char shards[SMALL_MAX][SMALL_MAX + 1] = {{0}};
+        size_t sizes[SMALL_MAX] = {};
+        char shards[SMALL_MAX][SMALL_MAX + 1] = {};
         for (uint32_t i = 0; i < count; i++) sizes[placement.members[i].shard - 1]++;
         if (largest > 0) CHECK(has_guests() == !search_division(zones, shards, sizes));
         CHECK(reshard(count_shards()) == PLAN_SAME);
@@ -502,7 +502,7 @@ Test(placement_zones, a_join_keeps_replicas_that_only_the_planning_node_cannot_r
 
 Test(placement_zones, limits_are_refused_or_leave_members_without_a_shard)
 {
-    char zones[SHARDED_MEMBERS_MAX + 1] = {0};
+    char zones[SHARDED_MEMBERS_MAX + 1] = {};
     for (uint32_t i = 0; i < SHARDED_MEMBERS_MAX; i++) zones[i] = "abc"[i / 43];
     form(zones, 0, 3);
     cr_assert(count_shards() == TABLETS_COUNT && is_safe() && !has_guests());

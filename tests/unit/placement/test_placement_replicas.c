@@ -156,7 +156,7 @@ static void forget(struct search *search, const struct state *state)
 {
     struct placement *placement = placement_at(state, state->epoch);
     if (!placement_forget(placement, is_left_out, state)) return;
-    struct listed row[STORES_COUNT] = {{0}};
+    struct listed row[STORES_COUNT] = {};
     const struct tablet *tablet = &placement->tablets[TABLET - 1];
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         const struct tablet_replica *replica = &tablet->replicas[i];
@@ -351,7 +351,7 @@ static bool holds(uint8_t first, const uint8_t *plans, uint32_t plans_count)
     search.table = calloc(1u << STATES_LOG, sizeof *search.table);
     search.edges = calloc(EDGES_MAX, sizeof *search.edges);
     cr_assert(search.states != NULL && search.table != NULL && search.edges != NULL);
-    struct state begin = {.epoch = 0};
+    struct state begin = {};
     for (uint32_t i = 0; i < STORES_COUNT; i++) {
         bool is_first = (first >> i & 1) != 0;
         begin.rows[0][i].is_listed = is_first;

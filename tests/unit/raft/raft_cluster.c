@@ -14,8 +14,7 @@
 
 static const char *const role_names[] = {"follower", "precandidate", "candidate", "leader"};
 
-__attribute__((format(printf, 2, 3))) static void tell(struct cluster *cluster, const char *format,
-                                                       ...)
+[[gnu::format(printf, 2, 3)]] static void tell(struct cluster *cluster, const char *format, ...)
 {
     if (cluster->trace == NULL) {
         return;
@@ -121,7 +120,7 @@ void cluster_fill(struct cluster *cluster, raft_id id, const raft_term *terms, u
 {
     struct cluster_node *node = cluster_at(cluster, id);
     TL_ASSERT(node->raft == NULL);
-    struct hash128 hash = {0};
+    struct hash128 hash = {};
     for (uint32_t i = 0; i < count; i++) {
         struct buf *entry = entry_create(ENTRY_NOOP, 0);
         struct entry_header header = {
@@ -143,7 +142,7 @@ static void notify_sender(struct cluster *cluster, struct cluster_snapshot *snap
     struct raft *raft = from != 0 ? cluster_at(cluster, from)->raft : NULL;
     if (raft != NULL && is_installed) raft_snapshot_sent(raft, snapshot->to, snapshot->base.index);
     if (raft != NULL && !is_installed) raft_snapshot_failed(raft, snapshot->to);
-    *snapshot = (struct cluster_snapshot){.from = 0};
+    *snapshot = (struct cluster_snapshot){};
     if (raft != NULL) cluster_turn(cluster, from);
 }
 
@@ -353,7 +352,7 @@ static void check_applied(struct cluster *cluster, raft_index index, struct hash
                (capacity - cluster->applied_capacity) * sizeof *cluster->applied);
         cluster->applied_capacity = capacity;
     }
-    struct hash128 none = {0};
+    struct hash128 none = {};
     if (hash_equal(cluster->applied[index], none)) {
         cluster->applied[index] = hash;
     } else if (!hash_equal(cluster->applied[index], hash)) {

@@ -42,7 +42,7 @@ static bool naive_quorum(const struct raft_conf *conf, const struct facts *facts
 static raft_index naive_index(const struct raft_conf *conf, const struct facts *facts)
 {
     for (raft_index index = 20; index > 0; index--) {
-        struct facts reached = {0};
+        struct facts reached = {};
         for (raft_id id = 1; id <= RAFT_MEMBERS_MAX; id++) {
             if (facts->match[id] >= index) reached.held |= 1u << (id - 1);
         }
@@ -55,7 +55,7 @@ static raft_index naive_index(const struct raft_conf *conf, const struct facts *
 
 static struct raft_conf conf_of(uint32_t voters, uint32_t outgoing)
 {
-    struct raft_conf conf = {0};
+    struct raft_conf conf = {};
     for (raft_id id = 1; id <= RAFT_MEMBERS_MAX; id++) {
         if ((voters >> (id - 1) & 1) != 0) conf.voters[conf.voters_count++] = id;
         if ((outgoing >> (id - 1) & 1) != 0) conf.outgoing[conf.outgoing_count++] = id;
@@ -79,7 +79,7 @@ Test(raft_conf, quorum_is_a_majority_of_both_halves)
 
 Test(raft_conf, no_voters_are_no_quorum)
 {
-    struct raft_conf conf = {0};
+    struct raft_conf conf = {};
     struct facts facts = {.held = UINT32_MAX};
     cr_assert_not(raft_conf_has_quorum(&conf, holds, &facts));
     cr_assert_eq(raft_conf_quorum_index(&conf, match, &facts), 0);
@@ -93,7 +93,7 @@ Test(raft_conf, quorum_index_is_the_largest_that_a_quorum_has_reached)
         uint32_t voters = (uint32_t)prng_between(&prng, 1, 0xffff);
         uint32_t outgoing = prng_chance(&prng, 500000) ? (uint32_t)prng_below(&prng, 0x10000) : 0;
         struct raft_conf conf = conf_of(voters, outgoing);
-        struct facts facts = {0};
+        struct facts facts = {};
         for (raft_id id = 1; id <= RAFT_MEMBERS_MAX; id++) facts.match[id] = prng_below(&prng, 20);
         cr_assert_eq(raft_conf_quorum_index(&conf, match, &facts), naive_index(&conf, &facts),
                      "%x %x round %u", voters, outgoing, i);
@@ -142,7 +142,7 @@ Test(raft_conf, quorum_index_by_hand)
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         struct raft_conf conf = conf_of(cases[i].voters, cases[i].outgoing);
-        struct facts facts = {0};
+        struct facts facts = {};
         memcpy(&facts.match[1], cases[i].match, sizeof cases[i].match);
         cr_assert_eq(raft_conf_quorum_index(&conf, match, &facts), cases[i].index, "case %zu", i);
     }

@@ -278,7 +278,7 @@ static void become_candidate(void)
  * Compare quorum/joint_vote in etcd-io/raft. */
 Test(raft_conf_change, vote_is_won_by_both_halves_and_lost_by_either)
 {
-    uint32_t outcomes[4] = {0};
+    uint32_t outcomes[4] = {};
     for (uint32_t pattern = 0; pattern < 81; pattern++) {
         become_candidate();
         enum reply replies[6] = {[1] = GRANTED};

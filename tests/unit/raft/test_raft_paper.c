@@ -92,7 +92,7 @@ Test(raft_paper, stale_term_is_refused_with_ours)
     struct raft_message append = from(3, RAFT_APPEND, 4);
     append.entries_count = 1;
     append.entries = calloc(1, sizeof *append.entries);
-    append.entries[0] = entry_after(0, 4, (struct hash128){0});
+    append.entries[0] = entry_after(0, 4, (struct hash128){});
     inject(append);
     cluster_write(c, 1, UINT32_MAX);
     cr_assert_eq(cluster_count(c, RAFT_APPEND_REPLY, 1, 3), 0, "its sender cannot count on it");
@@ -235,7 +235,7 @@ Test(raft_paper, candidate_falls_back_when_a_leader_of_its_term_or_later_speaks)
 /* Raft paper, section 5.2: "election timeouts are chosen randomly from a fixed interval". */
 static void check_timeout_spread(enum raft_role role)
 {
-    bool was_seen[10] = {false};
+    bool was_seen[10] = {};
     for (uint64_t seed = 1; seed <= UNIT_SIZE(200, 60); seed++) {
         c = cluster_create(3, 0);
         c->seed = seed;
@@ -431,7 +431,7 @@ Test(raft_paper, follower_replaces_a_conflicting_tail_and_nothing_else)
         append.log_term = cases[i].after > 0 ? held[cases[i].after - 1] : 0;
         append.entries_count = cases[i].terms_count;
         append.entries = calloc(2, sizeof *append.entries);
-        struct hash128 hash = {0};
+        struct hash128 hash = {};
         if (cases[i].after > 0) hash = entry_hash(cluster_at(c, 1)->entries[cases[i].after - 1]);
         for (uint32_t e = 0; e < cases[i].terms_count; e++) {
             append.entries[e] = entry_after(cases[i].after + e, cases[i].terms[e], hash);

@@ -254,7 +254,7 @@ static void cause_any(struct run *run)
 
 static void run_begin(struct run *run, uint64_t seed)
 {
-    *run = (struct run){0};
+    *run = (struct run){};
     prng_init(&run->prng, seed);
     uint32_t voters_count = (uint32_t)prng_between(&run->prng, 1, 5);
     run->cluster = cluster_create(voters_count, (uint32_t)prng_below(&run->prng, 2));

@@ -37,7 +37,7 @@ static struct raft_message append_of(raft_term term, raft_index index, const raf
     struct cluster_node *node = cluster_at(c, 1);
     struct raft_message append = {
         .type = RAFT_APPEND, .from = 2, .to = 1, .term = term, .index = index};
-    struct hash128 hash = {0};
+    struct hash128 hash = {};
     if (index > 0 && index <= node->entries_count) {
         append.log_term = entry_term(node->entries[index - 1]);
         hash = entry_hash(node->entries[index - 1]);

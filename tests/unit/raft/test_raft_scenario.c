@@ -208,7 +208,7 @@ static bool run_moving(struct scenario *s, char **words, uint32_t count)
 
 static void propose_conf(struct scenario *s, char **words, uint32_t count)
 {
-    struct raft_conf target = {.epoch = 0};
+    struct raft_conf target = {};
     raft_id *ids = target.voters;
     uint32_t *ids_count = &target.voters_count;
     for (uint32_t i = 2; i < count; i++) {
@@ -287,7 +287,7 @@ static void run_command(struct scenario *s, const char *line)
     cr_assert_lt(strlen(line), sizeof copy);
     (void)strncpy(copy, line, sizeof copy - 1);
     copy[sizeof copy - 1] = '\0';
-    char *words[WORDS_MAX + 1] = {NULL};
+    char *words[WORDS_MAX + 1] = {};
     uint32_t count = 0;
     for (char *at = copy + 1; *at != '\0' && count < WORDS_MAX;) {
         at += strspn(at, " \n");

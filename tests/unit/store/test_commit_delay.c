@@ -41,7 +41,7 @@ static uint64_t commit_end_ns(const struct model *model, uint64_t number, uint64
 
 static struct outcome run(struct model model)
 {
-    struct commit_delay delay = {0};
+    struct commit_delay delay = {};
     uint64_t commits = 0, entries = 0, waited_ns = 0, began_ns = 0, ends_ns = 0;
     uint32_t idle = model.clients_count, queued = 0, running = 0, first_count = 0;
     for (uint64_t now_ns = MS; now_ns < SECONDS * 1000 * MS; now_ns += RETURN_NS) {

@@ -667,7 +667,7 @@ static uint32_t sweep_open(bool has_identity)
     for (uint32_t n = 1;; n++) {
         teardown();
         setup();
-        struct store_id id = {{0}};
+        struct store_id id = {};
         if (has_identity) {
             open_dir();
             make_log();

@@ -69,7 +69,7 @@ static enum tl_err check_structure(void)
 static struct lmdb_item walk_all(struct lmdb_tree tree, struct lmdb_pages seen)
 {
     struct lmdb_walk walk = {.tree = tree, .seen = seen};
-    struct lmdb_item last = {0};
+    struct lmdb_item last = {};
     for (struct lmdb_item item; lmdb_walk_next(&walk, &item); last = item) {
         cr_assert_null(item.defect, "%s", item.defect);
     }
@@ -89,7 +89,7 @@ Test(file_check, a_zeroed_header_is_found_exactly_in_the_pages_that_are_in_use)
         if (native_u64(page) != number) continue;
         uint8_t header[PAGE_HEADER_BYTES];
         memcpy(header, page, sizeof header);
-        overwrite(page, (uint8_t[sizeof header]){0}, sizeof header);
+        overwrite(page, (uint8_t[sizeof header]){}, sizeof header);
         bool is_used = lmdb_pages_has(used, number);
         cr_assert_eq(check_structure(), is_used ? TL_ERR_CORRUPT : TL_OK, "page %lu", number);
         overwrite(page, header, sizeof header);

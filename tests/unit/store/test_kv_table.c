@@ -73,7 +73,7 @@ static void flush(void)
 
 static struct bytes get(const char *key)
 {
-    struct bytes row = {0};
+    struct bytes row = {};
     cr_assert_eq(kv_table_get(rows, bytes_of(key), &row), TL_OK, "%s", key);
     return rows_value(row);
 }
@@ -220,7 +220,7 @@ Test(kv_table, a_damaged_row_is_an_error_with_its_fault)
     freeze();
     flush();
     begin();
-    struct bytes row = {0};
+    struct bytes row = {};
     cr_assert_eq(kv_table_get(rows, bytes_of("ra"), &row), TL_ERR_CORRUPT);
     cr_assert_null(row.data);
     cr_assert_str_eq(kv_table_fault(rows)->file, dir);

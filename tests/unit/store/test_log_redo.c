@@ -182,7 +182,7 @@ static bool get_empty_table(void *unused, raft_group group, uint64_t number, str
     (void)unused;
     (void)group;
     (void)number;
-    *out = (struct raft_base){.index = 0};
+    *out = (struct raft_base){};
     return true;
 }
 

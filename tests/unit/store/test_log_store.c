@@ -210,7 +210,7 @@ Test(log_store, a_full_map_is_reported_and_latched_and_keeps_the_entries)
     cr_assert_gt(strlen(fixture_fault.reason), 0);
     cr_assert_eq(fixture_fault.group, 1);
 
-    fixture_fault = (struct tl_fault){.group = 0};
+    fixture_fault = (struct tl_fault){};
     struct log_op nothing = {.group = 1};
     cr_assert_eq(model_commit(model, &nothing), TL_ERR_FULL, "not latched");
     cr_assert_eq(fixture_fault.group, 1, "the first fault is reported again");

@@ -299,7 +299,7 @@ Test(log_store_damage, a_record_of_the_wrong_length_is_not_deleted)
     edit((struct edit){.database = "log.5",
                        .key = &index,
                        .key_bytes = sizeof index,
-                       .with = (const uint8_t[100]){0},
+                       .with = (const uint8_t[100]){},
                        .with_bytes = 100});
     cr_assert_eq(drop(20, 40), TL_ERR_CORRUPT);
     assert_fault(20);

@@ -426,7 +426,7 @@ Test(log_store_install, verify_walks_the_whole_log_and_reports_its_progress)
     cr_assert_eq(progress.calls_count, 4);
     cr_assert_eq(progress.index, model->chain.last_index);
     cr_assert_eq(progress.last, model->chain.last_index);
-    progress = (struct progress){.goes_on = false};
+    progress = (struct progress){};
     cr_assert_eq(verify(1, &progress), TL_ERR_CANCELED);
     cr_assert_eq(progress.calls_count, 1);
     progress = (struct progress){.goes_on = true};

@@ -79,7 +79,7 @@ Test(log_rebuild, a_zeroed_page_loses_neither_the_vote_nor_a_needed_entry)
             refused_count++;
             continue;
         }
-        model->base = (struct raft_base){0};
+        model->base = (struct raft_base){};
         if (rebuild.shortened_groups != 0) shortened_count += get_flushed(NULL, 0, 0, &model->base);
         fixture_open();
         model_assert_stored(model, "after a rebuild");

@@ -315,7 +315,7 @@ static void put_numbered(raft_index index, uint32_t number, size_t value_bytes)
 
 Test(memtable, is_full_at_the_limit_of_rows_and_at_the_scaled_one)
 {
-    memtable_set_leaf_pages(memtable, (struct leaf_pages){.count = 0});
+    memtable_set_leaf_pages(memtable, (struct leaf_pages){});
     for (uint32_t i = 0; i < MEMTABLE_ROWS_MAX / 2; i++) put_numbered(11, i, 8);
     cr_assert(memtable_is_full(memtable, 500));
     cr_assert(!memtable_is_full(memtable, 501));
@@ -377,7 +377,7 @@ Test(memtable, pages_of_overwrites_are_the_leaves_they_are_on)
 
 Test(memtable, pages_count_large_values_by_their_overflow_pages)
 {
-    memtable_set_leaf_pages(memtable, (struct leaf_pages){.count = 0});
+    memtable_set_leaf_pages(memtable, (struct leaf_pages){});
     put_numbered(11, 1, 1024u * 1024u);
     cr_assert_eq(memtable_pages(memtable), 257, "1 MiB and a page header");
     put_numbered(12, 1, 8);

@@ -42,7 +42,7 @@ static void commit(struct outbox_op *op)
 static void restart(void)
 {
     outbox_clear(&outbox);
-    outbox = (struct outbox){.count = 0};
+    outbox = (struct outbox){};
     fixture_reopen();
     enum tl_err err = log_store_outbox(fixture_store, &outbox, &fixture_fault);
     cr_assert_eq(err, TL_OK, "%s", fixture_fault.reason);
@@ -120,7 +120,7 @@ Test(outbox, a_decided_entry_leaves_its_row_to_the_next)
     struct outbox_op op = {.added = outbox.first, .added_count = 2};
     commit(&op);
     outbox_set_send(&outbox, (struct outbox_send){.number = 1, .records_next = 44});
-    commit(&(struct outbox_op){.removed = 0});
+    commit(&(struct outbox_op){});
     restart();
     cr_assert_eq(outbox_find_send(&outbox, 1)->records_next, 44);
     outbox_clear_send(&outbox, 1);
@@ -239,14 +239,14 @@ Test(outbox, damage_is_told_and_nothing_of_it_used)
     static const uint8_t zeros[64];
     for (uint64_t key = 0; key < 4; key++) {
         outbox_clear(&outbox);
-        outbox = (struct outbox){.count = 0};
+        outbox = (struct outbox){};
         add("a", 0, 0);
         struct outbox_op op = {.added = outbox.first, .added_count = 1};
         commit(&op);
         outbox_clear(&outbox);
         /* Damage the stored queue of writes: zero one record, or add an unexpected record. */
         put_raw(key, zeros, sizeof zeros);
-        outbox = (struct outbox){.count = 0};
+        outbox = (struct outbox){};
         cr_assert_eq(log_store_outbox(fixture_store, &outbox, &fixture_fault), TL_ERR_CORRUPT);
         cr_assert_not_null(strstr(fixture_fault.reason, "outbox"));
         cr_assert_eq(outbox.count, 0);

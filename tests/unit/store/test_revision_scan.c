@@ -156,7 +156,7 @@ static bool is_time_up(void *context)
 
 static struct revision_scan make_scan(uint32_t first, uint32_t limit)
 {
-    seen = (struct state){{0}};
+    seen = (struct state){};
     next_seen = 0;
     return (struct revision_scan){.start = key_of(first),
                                   .end = limit < KEYS_COUNT ? key_of(limit) : bytes_make(NULL, 0),

@@ -22,7 +22,7 @@ static struct bytes key_of(uint32_t number, uint8_t out_key[5])
 
 Test(salvage, a_full_set_of_ranges_keeps_all_its_keys)
 {
-    struct key_ranges ranges = {.count = 0};
+    struct key_ranges ranges = {};
     uint8_t key[5];
     for (uint32_t i = 0; i <= KEY_RANGES_MAX; i++) key_ranges_add_key(&ranges, key_of(2 * i, key));
     cr_assert_leq(ranges.count, KEY_RANGES_MAX);

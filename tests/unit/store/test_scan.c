@@ -287,7 +287,7 @@ Test(scan, a_full_page_at_the_end_of_the_range_is_the_last)
     run(&page);
     cr_assert_eq(page.rows_count, 2);
     cr_assert(page.is_last);
-    page = page_of((struct scan_range){.prefix = {0}}, 2);
+    page = page_of((struct scan_range){}, 2);
     run(&page);
     cr_assert_not(page.is_last);
     cr_assert(bytes_equal(bytes_make(page.next, page.next_bytes), bytes_of("b")));
@@ -298,7 +298,7 @@ Test(scan, a_page_ends_after_the_row_that_fills_it)
     put("a", "12345");
     put("b", "12345");
     put("c", "12345");
-    struct scan_page page = page_of((struct scan_range){.prefix = {0}}, 10);
+    struct scan_page page = page_of((struct scan_range){}, 10);
     page.bytes_max = 12;
     run(&page);
     cr_assert_eq(page.rows_count, 2);
@@ -313,7 +313,7 @@ Test(scan, without_values_they_take_no_space)
 {
     put("a", "12345");
     put("b", "12345");
-    struct scan_page page = page_of((struct scan_range){.prefix = {0}}, 10);
+    struct scan_page page = page_of((struct scan_range){}, 10);
     page.has_no_values = true;
     page.bytes_max = 2;
     run(&page);
@@ -398,7 +398,7 @@ Test(scan, a_count_checks_the_time_after_a_few_pages)
 {
     static const uint8_t value[1500];
     flush_checked_rows(bytes_make(value, sizeof value));
-    struct scan_page page = page_of((struct scan_range){.prefix = {0}}, UINT32_MAX);
+    struct scan_page page = page_of((struct scan_range){}, UINT32_MAX);
     page.on_row = NULL;
     page.is_time_up = is_time_up;
     seen.time_checks_max = 1;
@@ -426,7 +426,7 @@ Test(scan, deleted_keys_take_time_but_are_not_seen)
         put(key, "v");
         change(bytes_of(key), bytes_make(NULL, 0), true);
     }
-    struct scan_page page = page_of((struct scan_range){.prefix = {0}}, 10);
+    struct scan_page page = page_of((struct scan_range){}, 10);
     page.is_time_up = is_time_up;
     seen.time_checks_count = 0;
     seen.time_checks_max = 3;
@@ -443,7 +443,7 @@ Test(scan, time_is_checked_after_each_long_key)
         memset(key, letter, sizeof key - 1);
         put(key, "v");
     }
-    struct scan_page page = page_of((struct scan_range){.prefix = {0}}, 10);
+    struct scan_page page = page_of((struct scan_range){}, 10);
     page.is_time_up = is_time_up;
     seen.time_checks_count = 0;
     seen.time_checks_max = 1;
@@ -482,7 +482,7 @@ Test(scan, a_damaged_value_is_not_given_out)
     freeze();
     flush();
     raft_index applied;
-    struct scan_page page = page_of((struct scan_range){.prefix = {0}}, 10);
+    struct scan_page page = page_of((struct scan_range){}, 10);
     cr_assert_eq(view_begin(reader, &applied, &fault), TL_OK);
     cr_assert_eq(scan_run(reader, &page, &fault), TL_ERR_CORRUPT);
     cr_assert_eq(seen.count, 1);

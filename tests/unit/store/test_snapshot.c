@@ -153,7 +153,7 @@ static void add_to_listing(struct listing *listing, struct bytes env_key, struct
 /* Summarizes all items of a table, including its state row, so that tables can be compared. */
 static struct listing list(struct table *of)
 {
-    struct listing listing = {.items_count = 0};
+    struct listing listing = {};
     struct table_reader *reader = NULL;
     raft_index index;
     cr_assert_eq(table_reader_create(of, &reader), TL_OK);

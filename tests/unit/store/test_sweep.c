@@ -165,8 +165,8 @@ static void begin(void)
     tmpdir_create(dir);
     prng_init(&prng, 1);
     reopen();
-    cr_assert_eq(flush_rows(ROWS_COUNT, &(struct sweep){0}), TL_OK);
-    cr_assert_eq(run(60, (struct sweep){0}), 0);
+    cr_assert_eq(flush_rows(ROWS_COUNT, &(struct sweep){}), TL_OK);
+    cr_assert_eq(run(60, (struct sweep){}), 0);
 }
 
 static void end(void)

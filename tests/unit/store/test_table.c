@@ -121,7 +121,7 @@ static void assert_row(const char *key, const char *text)
 
 Test(table, a_new_one_is_at_index_zero_and_again_after_reopening)
 {
-    const struct group_state zero = {0};
+    const struct group_state zero = {};
     cr_assert_eq(memcmp(table_state(table), &zero, sizeof zero), 0);
     close_table();
     open_table();
@@ -398,7 +398,7 @@ Test(table, a_row_whose_header_is_damaged_is_not_given_out)
     open_table();
     struct table_reader *reader;
     raft_index index;
-    struct bytes value = {0};
+    struct bytes value = {};
     cr_assert_eq(table_reader_create(table, &reader), TL_OK);
     cr_assert_eq(table_reader_begin(reader, &index, &fault), TL_OK);
     cr_assert_eq(table_get(reader, bytes_of("ra"), &value, &fault), TL_ERR_CORRUPT);

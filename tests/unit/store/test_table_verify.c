@@ -75,7 +75,7 @@ Test(table_verify, a_healthy_table_adds_up)
 
 Test(table_verify, looking_can_be_stopped)
 {
-    struct progress progress = {.goes_on = false};
+    struct progress progress = {};
     cr_assert_eq(verify(&progress), TL_ERR_CANCELED);
     cr_assert_eq(progress.calls_count, 1);
 }

@@ -348,7 +348,7 @@ Test(view, a_damaged_value_from_the_table_is_not_given_out)
     close_views();
     open_views();
     (void)begin();
-    struct bytes row = {0};
+    struct bytes row = {};
     cr_assert_eq(view_get(reader, bytes_of("ra"), &row, &fault), TL_ERR_CORRUPT);
     cr_assert_null(row.data);
     cr_assert_str_eq(fault.file, dir);
@@ -442,7 +442,7 @@ static bool sweep_steps(uint32_t *out_runs_count)
     for (int first = 0; first < STEPS_COUNT; first++) {
         for (int second = first + 1; second < STEPS_COUNT; second++) {
             for (size_t i = 0; i < HAPPENINGS_COUNT * HAPPENINGS_COUNT; i++) {
-                const char *steps[STEPS_COUNT] = {NULL};
+                const char *steps[STEPS_COUNT] = {};
                 steps[first] = happenings[i / HAPPENINGS_COUNT];
                 steps[second] = happenings[i % HAPPENINGS_COUNT];
                 bool is_valid = run_plan(steps);

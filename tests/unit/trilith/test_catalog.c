@@ -124,8 +124,7 @@ static void store(struct stored file)
     char key[FILE_PATH_BYTES];
     (void)snprintf(key, sizeof key, "%s" MANIFEST_SUFFIX, base);
     strbuf_clear(&text);
-    manifest_encode(&manifest, file.is_unsigned ? &(struct manifest_keys){.count = 0} : &keys,
-                    &text);
+    manifest_encode(&manifest, file.is_unsigned ? &(struct manifest_keys){} : &keys, &text);
     json_object_set_new(listing_of(folder), key, json_integer((json_int_t)text.count));
     json_object_set_new(manifests, key, json_string((const char *)text.data));
 }
@@ -158,7 +157,7 @@ static const char *choose(struct plan_target target)
 }
 
 #define UNTIL(time_s) choose((struct plan_target){.time_ms = (time_s) * UINT64_C(1000)})
-#define NEWEST choose((struct plan_target){.path = NULL})
+#define NEWEST choose((struct plan_target){})
 #define NAMED(label) choose((struct plan_target){.path = paths[label]})
 #define REVISION(number) choose((struct plan_target){.revision = (number)})
 

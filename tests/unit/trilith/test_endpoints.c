@@ -5,7 +5,7 @@
 
 static void expect_list(const char *list, bool has_ca, const char *wanted)
 {
-    struct strbuf out = {.count = 0};
+    struct strbuf out = {};
     const char *mistake = endpoints_parse(list, has_ca, &out);
     cr_assert_null(mistake, "%s: %s", list, mistake);
     cr_assert_str_eq((const char *)out.data, wanted);
@@ -14,7 +14,7 @@ static void expect_list(const char *list, bool has_ca, const char *wanted)
 
 static void expect_mistake(const char *list, bool has_ca, const char *part)
 {
-    struct strbuf out = {.count = 0};
+    struct strbuf out = {};
     const char *mistake = endpoints_parse(list, has_ca, &out);
     cr_assert_not_null(mistake, "%s is accepted", list);
     cr_assert_not_null(strstr(mistake, part), "%s: %s", list, mistake);

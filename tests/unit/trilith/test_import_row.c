@@ -168,7 +168,7 @@ Test(import_row, a_transaction_writes_what_is_not_settled)
     };
     rows[1].is_settled = true;
     rows[2].revision = 7;
-    struct strbuf json = {.count = 0};
+    struct strbuf json = {};
     import_row_make_txn(rows, 3, &json);
     cr_assert_str_eq((const char *)json.data,
                      "{\"if\":[{\"key\":\"a\",\"revision\":0},"
@@ -197,7 +197,7 @@ Test(import_row, a_prefix_is_put_before_the_key)
     memset(prefix, '"', sizeof prefix);
     row = row_of("{\"key\":\"ab\",\"value\":\"\"}");
     cr_assert(import_row_add_prefix(&row, bytes_make(prefix, sizeof prefix), reason));
-    struct strbuf json = {.count = 0};
+    struct strbuf json = {};
     import_row_make_txn(&row, 1, &json);
     cr_assert_leq(json.count, row.json_bytes);
     strbuf_clear(&json);
@@ -221,7 +221,7 @@ Test(import_row, only_what_kvs_stores_is_sent_there)
         import_row_clear(&row);
     }
     struct import_row row = row_of("{\"key\":\"a_1\",\"value\":\"b+&%\\u0000\\u00e9\"" KVS_TYPE);
-    struct strbuf form = {.count = 0};
+    struct strbuf form = {};
     cr_assert(import_row_fits_kvs(&row));
     import_row_make_form(&row, &form);
     cr_assert_str_eq((const char *)form.data, "key=a_1&value=b%2B%26%25%00%C3%A9");

@@ -26,8 +26,8 @@ static void expect_repr(const char *source, const char *repr)
 
 static void expect_error(const char *source, size_t at)
 {
-    struct strbuf out = {.count = 0};
-    struct literal_error error = {.message = NULL};
+    struct strbuf out = {};
+    struct literal_error error = {};
     cr_assert(
         !literal_translate(bytes_of(source), LITERAL_PYTHON, LITERAL_REPR, &out, NULL, &error),
         "%s is taken", source);
@@ -145,8 +145,8 @@ Test(literal, pieces_of_literals_do_no_harm)
     static const char source[] = "{'a\\u00e9': [0x1f, (1.5e3, b'\\x41'), {1, 2}], -1: '''\\N'''}";
     for (size_t first = 0; first < sizeof source; first++) {
         for (size_t end = first; end < sizeof source; end++) {
-            struct strbuf out = {.count = 0};
-            struct literal_error error = {.at = 0};
+            struct strbuf out = {};
+            struct literal_error error = {};
             /* Allocate the exact size, so that sanitizers detect reads past the end. */
             char *piece = malloc(end - first + 1);
             memcpy(piece, source + first, end - first);
@@ -161,7 +161,7 @@ Test(literal, pieces_of_literals_do_no_harm)
 
 static void expect_key(const char *literal, struct bytes key)
 {
-    struct strbuf out = {.count = 0};
+    struct strbuf out = {};
     literal_to_key(bytes_of(literal), &out);
     cr_assert(bytes_equal(strbuf_bytes(&out), key), "%s: %s", literal, (char *)out.data);
     strbuf_cut(&out, 0);
@@ -187,11 +187,11 @@ Test(literal, keys)
 
 static void expect_value(const char *literal, const char *value, const char *content_type)
 {
-    struct strbuf out = {.count = 0};
+    struct strbuf out = {};
     cr_assert_str_eq(literal_to_value(bytes_of(literal), &out), content_type);
     strbuf_add(&out, bytes_of(""));
     cr_assert_str_eq((char *)out.data, value);
-    struct strbuf back = {.count = 0};
+    struct strbuf back = {};
     literal_of_value(strbuf_bytes(&out), content_type, &back);
     cr_assert_str_eq((char *)back.data, literal);
     strbuf_clear(&back);
@@ -214,7 +214,7 @@ Test(literal, values)
 
 static void expect_literal(const char *value, const char *content_type, const char *literal)
 {
-    struct strbuf out = {.count = 0};
+    struct strbuf out = {};
     literal_of_value(bytes_of(value), content_type, &out);
     cr_assert_str_eq((char *)out.data, literal);
     strbuf_clear(&out);
@@ -235,7 +235,7 @@ Test(literal, values_of_other_clients)
  * `end`. If `literal` is NULL, expects an error at that offset. */
 static void expect_argument(const char *source, const char *literal, size_t end)
 {
-    struct strbuf out = {.count = 0};
+    struct strbuf out = {};
     struct literal_error error;
     size_t count;
     bool is_ok = literal_read_argument(bytes_of(source), &out, &count, &error);

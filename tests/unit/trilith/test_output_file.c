@@ -24,7 +24,7 @@ static void enter_directory(void)
 
 static void remove_directory(void)
 {
-    glob_t found = {.gl_pathc = 0};
+    glob_t found = {};
     (void)glob("*", 0, NULL, &found);
     for (size_t i = 0; i < found.gl_pathc; i++) (void)remove(found.gl_pathv[i]);
     globfree(&found);
@@ -35,7 +35,7 @@ TestSuite(output_file, .init = enter_directory, .fini = remove_directory);
 
 static size_t count_files(void)
 {
-    glob_t found = {.gl_pathc = 0};
+    glob_t found = {};
     (void)glob("*", 0, NULL, &found);
     size_t count = found.gl_pathc;
     globfree(&found);

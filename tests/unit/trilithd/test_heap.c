@@ -118,7 +118,7 @@ Test(heap, checks_are_rare_while_nothing_changes)
 
 Test(heap, only_the_spare_chunks_that_no_memtable_has_needed_are_unmapped)
 {
-    struct arena arena = {0};
+    struct arena arena = {};
     fill_arena(&arena, 30 * MIB);
     arena_clear(&arena);
     (void)check();
@@ -137,7 +137,7 @@ Test(heap, only_the_spare_chunks_that_no_memtable_has_needed_are_unmapped)
 
 Test(heap, a_small_memtable_holds_no_large_spare_chunk)
 {
-    struct arena arena = {0};
+    struct arena arena = {};
     fill_arena(&arena, 4 * MIB);
     arena_clear(&arena);
     fill_arena(&arena, 1);

@@ -155,6 +155,6 @@ Test(conf_entry, non_voting_members_of_a_genesis_are_learners)
 
 Test(conf_entry, encoding_a_wrong_one_stops_the_process, .signal = SIGABRT)
 {
-    struct raft_conf none = {.voters_count = 0};
+    struct raft_conf none = {};
     (void)conf_entry_create(&none);
 }

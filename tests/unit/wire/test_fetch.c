@@ -52,7 +52,7 @@ Test(fetch, at_a_revision_is_read_back)
                               .is_at = true,
                               .position = 77};
         struct buf *frame = fetch_encode(&fetch);
-        fetch = (struct fetch){0};
+        fetch = (struct fetch){};
         bool is_accepted = fetch_decode(payload_of(frame), &fetch) == TL_OK;
         cr_assert_eq(is_accepted, kind != FETCH_RECORD);
         cr_assert(!is_accepted || (fetch.is_at && fetch.position == 77));
@@ -314,7 +314,7 @@ Test(fetch_reply, a_result_has_the_form_that_was_asked_for)
     cr_assert(fetch_is_served(&count, &many));
     cr_assert_not(fetch_is_served(&page, &many));
     cr_assert_not(fetch_is_served(&cat, &many));
-    struct fetch_result none = {.is_last = false};
+    struct fetch_result none = {};
     cr_assert_not(fetch_is_served(&page, &none), "where would the next one begin");
     none.is_last = true;
     cr_assert(fetch_is_served(&page, &none));

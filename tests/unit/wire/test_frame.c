@@ -232,7 +232,7 @@ Test(raft_batch, head_is_the_documented_one_and_read_back)
 
 Test(raft_batch, more_messages_than_bytes_are_refused)
 {
-    uint8_t buffer[RAFT_BATCH_HEAD_BYTES + RAFT_MESSAGE_HEAD_BYTES] = {0};
+    uint8_t buffer[RAFT_BATCH_HEAD_BYTES + RAFT_MESSAGE_HEAD_BYTES] = {};
     struct raft_batch_head head = {.messages_count = 1};
     raft_batch_head_encode(&head, buffer);
     cr_assert(accepts_batch_head(bytes_make(buffer, sizeof buffer)));
@@ -675,7 +675,7 @@ Test(frame, report_has_write_rates_only_for_data_groups_with_a_limit)
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         struct report report = {.write_rates = cases[i], .unchecked = 2};
         struct buf *frame = report_encode(&report);
-        report = (struct report){.unchecked = 0};
+        report = (struct report){};
         enum tl_err err = report_decode(
             bytes_make(frame->data + FRAME_HEADER_BYTES, frame->count - FRAME_HEADER_BYTES),
             &report);

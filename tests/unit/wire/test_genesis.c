@@ -369,7 +369,7 @@ Test(seeds_hash, covers_order_and_numbers)
 Test(store_id, is_formatted_compared_and_shortened)
 {
     const struct store_id id = {{0xab, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x0f}};
-    const struct store_id zero = {{0}};
+    const struct store_id zero = {};
     char text[HASH_TEXT_BYTES];
     store_id_format(&id, text);
     cr_assert_str_eq(text, "ab01000000000000000000000000000f");
@@ -386,7 +386,7 @@ Test(store_id, is_formatted_compared_and_shortened)
 
 Test(store_id, reading_past_the_end_latches_the_reader)
 {
-    const uint8_t short_source[15] = {0};
+    const uint8_t short_source[15] = {};
     struct reader reader = reader_make(bytes_make(short_source, sizeof short_source));
     struct store_id id = {{1}};
     store_id_read(&reader, &id);

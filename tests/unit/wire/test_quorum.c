@@ -71,5 +71,5 @@ Test(quorum, unknown_and_unlisted_voters_are_never_safe)
     voters = (struct voters){.halves = {set_of(7)}, .unlisted_counts = {0, 1}};
     cr_assert(quorum_judge(&voters, set_of(7), set_of(7), NULL).is_lost);
     cr_assert_eq(quorum_judge(&voters, set_of(7), set_of(7), NULL).must_return_count, 0u);
-    cr_assert(quorum_judge(&(struct voters){0}, set_of(7), set_of(7), NULL).is_lost);
+    cr_assert(quorum_judge(&(struct voters){}, set_of(7), set_of(7), NULL).is_lost);
 }

@@ -53,7 +53,7 @@ Test(row, all_fields_are_read_back)
         .content_type_bytes = 1,
         .value_checksum = 8,
     };
-    uint8_t row[ROW_HEADER_BYTES + 1 + 7] = {0};
+    uint8_t row[ROW_HEADER_BYTES + 1 + 7] = {};
     row_encode_head(&sent, bytes_of("t"), row);
     struct row_header received;
     cr_assert_eq(row_decode(bytes_make(row, sizeof row), true, &received), TL_OK);

@@ -63,7 +63,7 @@ Test(tablet, braces_without_text_are_no_tag)
 Test(tablet, keys_are_spread_evenly)
 {
     enum { KEYS_PER_TABLET = 1000 };
-    uint32_t counts[TABLETS_COUNT + 1] = {0};
+    uint32_t counts[TABLETS_COUNT + 1] = {};
     for (int i = 0; i < KEYS_PER_TABLET * (int)TABLETS_COUNT; i++) {
         char key[16];
         (void)snprintf(key, sizeof key, "key%d", i);

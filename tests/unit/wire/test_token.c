@@ -157,7 +157,7 @@ Test(token, a_transaction_needs_rights_for_its_conditions_and_both_branches)
         cr_assert_not(token_allows_txn(&token, &txn));
         *keys[i] = allowed;
     }
-    cr_assert_not(token_allows_txn(&(struct token){0}, &(struct txn){0}));
+    cr_assert_not(token_allows_txn(&(struct token){}, &(struct txn){}));
 }
 
 /* ---- roles ---- */
@@ -193,7 +193,7 @@ Test(token, a_password_and_roles_end_the_row)
 Test(token, a_new_role_does_not_inherit_the_users_of_its_name)
 {
     struct role role = {.id = 5, .grants_count = 1, .grants = {{.right = RIGHT_WRITE}}};
-    struct token token = {0};
+    struct token token = {};
     cr_assert(token_add_role(&token, bytes_of("r"), &role));
     token_resolve_roles(&token, find_role, &role);
     cr_assert(token_may_write(&token));
@@ -206,7 +206,7 @@ Test(token, a_single_key_is_no_prefix)
 {
     const struct bytes key = bytes_of("k"), none = bytes_of("");
     const struct role role = {.grants_count = 1, .grants = {{RIGHT_WRITE, key, true}}}, copy = role;
-    struct token token = {0}, twin = {0}, wider = token_of(RIGHT_WRITE, key);
+    struct token token = {}, twin = {}, wider = token_of(RIGHT_WRITE, key);
     cr_assert(token_add_role(&token, bytes_of("r"), &role) &&
               token_add_role(&twin, bytes_of("s"), &copy));
     cr_assert(token_allows_key(&token, RIGHT_WRITE, key));

@@ -97,7 +97,7 @@ Test(txn, values_that_mean_nothing_are_refused)
 
 Test(txn, an_empty_one_is_one)
 {
-    const struct txn txn = {.conditions_count = 0};
+    const struct txn txn = {};
     struct buf *buf = txn_encode(&txn);
     cr_assert(accepts_txn(buf_bytes(buf)));
     buf_release(buf);

@@ -235,7 +235,7 @@ struct buf *sample_compound_txn(void)
                                       .key = bytes_of("a"),
                                       .is_range = true,
                                       .end = bytes_of("b")};
-    struct txn nested = {.conditions_count = 0};
+    struct txn nested = {};
     struct txn_op ops[] = {{.type = COMMAND_TXN, .nested = &nested},
                            {.type = COMMAND_PUT, .key = bytes_of("c")}};
     return txn_encode(&(struct txn){1, {2, 0}, &condition, {ops, NULL}});
@@ -619,7 +619,7 @@ static bool read_hex_line(const char *line, struct buf *out_bytes)
     if (strncmp(line, "```", 3) == 0) {
         return false;
     }
-    char pair[3] = {0};
+    char pair[3] = {};
     size_t digits_count = 0;
     for (; *line != 0 && *line != '#'; line++) {
         if (strchr("0123456789abcdef", *line) == NULL) {
