@@ -24,10 +24,10 @@ jobs:
         - /usr/libexec/docker:/usr/libexec/docker:ro
     steps:
       - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git libatomic1
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           ref: ${{ github.ref }} # Without this, the tag would lose its message.
           fetch-depth: 0
@@ -37,7 +37,7 @@ jobs:
           git config --global --add safe.directory '*'
           scripts/release --files "$GITHUB_REF_NAME"
           mv build-release/*/build/release files
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: files
           path: files
@@ -53,7 +53,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with:
           name: files
       - name: Create the release
@@ -71,7 +71,7 @@ jobs:
     runs-on: ubuntu-24.04
     environment: release
     steps:
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with:
           name: files
       - name: Push both architectures under one name
@@ -97,11 +97,11 @@ jobs:
     permissions:
       id-token: write # PyPI trusts this workflow, so there is no secret.
     steps:
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with:
           name: files
       - run: mkdir dist && mv ./*.whl dist
-      - uses: pypa/gh-action-pypi-publish@v1.13.0
+      - uses: pypa/gh-action-pypi-publish@v1.14.3
 
   javascript:
     name: Publish the library for JavaScript
@@ -111,10 +111,10 @@ jobs:
     permissions:
       id-token: write # npm trusts this workflow, so there is no secret.
     steps:
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with:
           name: files
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
           package-manager-cache: false

@@ -25,14 +25,14 @@ jobs:
       matrix:
         release: [12, 13]
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # The version contains the number of commits.
           persist-credentials: false
       - run: scripts/check-unprivileged
         env:
           RELEASE: ${{ matrix.release }}
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: first-tier-logs-${{ matrix.release }}
@@ -47,7 +47,7 @@ jobs:
       matrix:
         release: [12, 13]
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # The upgrade test builds an earlier commit.
           persist-credentials: false
@@ -64,7 +64,7 @@ jobs:
           MIRROR=$MIRROR scripts/check-fresh
         env:
           RELEASE: ${{ matrix.release }}
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: all-logs-${{ matrix.release }}

@@ -27,7 +27,7 @@ jobs:
         compiler: [gcc, clang]
     steps:
       - run: apt-get update -qq && apt-get install -y -qq ca-certificates git
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # The version contains the number of commits.
           persist-credentials: false
@@ -60,7 +60,7 @@ jobs:
           - scripts/test search-sim
           - make -C build coverage
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # The upgrade test builds an earlier commit.
           persist-credentials: false
@@ -80,7 +80,7 @@ jobs:
               mkdir -p build/test-logs
               cp build/fuzz.build/{fuzz_*-*,*.log} build/test-logs 2>/dev/null
               exit 1'
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: logs-${{ strategy.job-index }}
