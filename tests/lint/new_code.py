@@ -23,7 +23,7 @@ LIST = "tests/lint/older_files.txt"
 FOLDERS = "bench clients deploy docker docs examples include scripts src tests".split()
 GENERATED = re.compile(r"/(node_modules|dist|build)/|\.pb-c\.[ch]$")
 NPM_PACKAGES = (
-    "eslint@10.17.0",
+    "eslint@10.18.0",
     "@eslint/js@10.0.1",
     "globals@17.16.0",
     "typescript@6.0.3",  # typescript-eslint does not work with TypeScript 7.

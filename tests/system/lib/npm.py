@@ -12,7 +12,7 @@ import pytest
 
 from lib.cluster import BUILD, ROOT
 
-DATE = "2027-01-08"  # npm installs the versions of dependencies that were current on this date.
+DATE = "2027-01-09"  # npm installs the versions of dependencies that were current on this date.
 INSTALL = ("npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--prefer-offline")
 INSTALL += ("--fetch-retries=1", f"--before={DATE}", "--loglevel=error")
 LIBRARY = pathlib.Path(ROOT, "clients/javascript")
