@@ -2,6 +2,7 @@
 and runs the examples of their README files."""
 
 import json
+import os
 import re
 import sys
 import tomllib
@@ -16,6 +17,8 @@ from lib.cluster import ROOT
 from lib.static_archive import run
 
 pytestmark = [PythonLibrary.NEEDS, JavaScriptLibrary.NEEDS]
+
+NPM_VERSION = "12.2.3"  # Node 26 comes with npm 11, which allows Git dependencies by default.
 
 
 class Settings:
@@ -85,9 +88,22 @@ def test_pip_installs_from_git(git_url, new_cluster, tmp_path):
     assert run(*python, "-c", code, cwd=tmp_path) == expected
 
 
+@pytest.fixture(params=["system", NPM_VERSION])
+def each_npm(request, monkeypatch):
+    """Lets the command `npm` run the system's npm, and then the pinned release."""
+    if request.param != "system":
+        programs = npm.install(f"npm@{request.param}") / ".bin"
+        monkeypatch.setenv("PATH", str(programs), prepend=os.pathsep)
+        assert run("npm", "--version") == request.param
+
+
 @pytest.mark.needs("git")
-def test_npm_installs_from_git(git_url, new_cluster, tmp_path):
-    run(*(word for word in npm.INSTALL if word != "--ignore-scripts"), git_url, cwd=tmp_path)
+def test_npm_installs_from_git_as_the_manual_says(each_npm, git_url, new_cluster, tmp_path):
+    manual = Path(ROOT, "docs/javascript.md").read_text()
+    [command] = re.findall(r"(?m)^    (npm install .*git\+URL)$", manual)
+    words = [git_url if word == "git+URL" else word for word in command.split()]
+    options = [word for word in npm.INSTALL[2:] if word != "--ignore-scripts"]
+    run(*words, *options, cwd=tmp_path)
     package = tmp_path / "node_modules/trilith"
     assert (package / json.loads((package / "package.json").read_text())["types"]).exists()
 
