@@ -1,7 +1,8 @@
 """Measurements and limits that depend on the machine: times, rates and elections under load.
 
 at_most() and at_least() print a figure that is beyond its limit, but do not fail the test.
-`scripts/test bench-timing` collects the figures and fails if one is beyond its limit.
+`pytest --measure` shows these lines. `scripts/test bench-timing` compares the figures that
+bench/timing.py names with those of the previous release, and fails if one has become worse.
 """
 
 import json
@@ -13,26 +14,25 @@ FIGURES = "TRILITH_TEST_FIGURES"
 BUCKET = 'trilith_loop_turn_cpu_seconds_bucket{le="'
 
 
-def report(name, value, limit, unit, is_within, relation):
-    if not is_within:
+def report(name, value, limit, unit, is_upper):
+    if not (value <= limit if is_upper else value >= limit):
+        bound = f"at {'most' if is_upper else 'least'} {limit:g}{unit}"
         print(
-            f"beyond the limit of a quiet machine: {name}: {value:.4g}{unit}, {relation} {limit:g}{unit}",
-            flush=True,
+            f"beyond the limit of a quiet machine: {name}: {value:.4g}{unit}, {bound}", flush=True
         )
     if FIGURES in os.environ:
+        figure = {"name": name, "value": value, "limit": limit, "unit": unit, "is_upper": is_upper}
         with open(os.environ[FIGURES], "a") as file:
-            print(
-                json.dumps([name, value, f"{relation} {limit:g}{unit}", unit, is_within]), file=file
-            )
+            print(json.dumps(figure), file=file)
 
 
 def at_most(name, value, limit, unit=""):
     """Reports a measurement and its upper limit. `unit` begins with a space, as in " ms"."""
-    report(name, value, limit, unit, value <= limit, "at most")
+    report(name, value, limit, unit, is_upper=True)
 
 
 def at_least(name, value, limit, unit=""):
-    report(name, value, limit, unit, value >= limit, "at least")
+    report(name, value, limit, unit, is_upper=False)
 
 
 def turns(node):

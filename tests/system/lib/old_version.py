@@ -1,10 +1,12 @@
 """Builds an old version, replaces the programs of a cluster's nodes, and compares their state."""
 
 import os
+import re
 import shutil
 import signal
 import subprocess
 import time
+import zlib
 
 from lib import cluster
 from lib.cluster import run_trilith, wait_for
@@ -32,11 +34,22 @@ def has_history():
     return bool(shutil.which("git")) and not subprocess.call(command, stderr=subprocess.DEVNULL)
 
 
-def build_old(revision=REVISION):
+def compiler():
+    """Returns the command of the compiler with which this build was configured."""
+    with open(os.path.join(cluster.BUILD, "Makefile")) as file:
+        return re.search(r"(?m)^CC = (.*)", file.read())[1].strip()
+
+
+def build_old(revision=REVISION, is_optimized=False):
     """Returns the directory with the programs of an earlier Git revision, and builds them
-    if necessary."""
-    source = cluster.ROOT
-    target = os.path.join(os.path.abspath(cluster.BUILD), f"old-{revision}")
+    if necessary. Optimized programs have the compiler of this build and the optimization of
+    tests/runner/build.sh, so that their speed can be compared."""
+    source, folder, flags = cluster.ROOT, f"old-{revision}", ["CFLAGS=-O0 -pipe"]
+    if is_optimized:
+        flags = [f"CC={compiler()}", "CFLAGS=-g1 -O2 -pipe"]
+        # Programs from another compiler must not be reused.
+        folder += f"-{zlib.crc32(repr(flags).encode()):08x}"
+    target = os.path.join(os.path.abspath(cluster.BUILD), folder)
     build = os.path.join(target, "build")
     if all(os.path.exists(os.path.join(build, name)) for name in PROGRAMS):
         return build
@@ -46,9 +59,9 @@ def build_old(revision=REVISION):
     run("tar", "-xf", archive, "-C", target)
     if not os.path.exists(os.path.join(target, "configure")):
         run("autoreconf", "-i", cwd=target)
-    h2o = cluster.h2o_directory()
-    flags = [f"--with-h2o={h2o}"] if h2o else []
-    run("../configure", "--disable-dependency-tracking", "CFLAGS=-O0 -pipe", *flags, cwd=build)
+    if h2o := cluster.h2o_directory():
+        flags.append(f"--with-h2o={h2o}")
+    run("../configure", "--disable-dependency-tracking", *flags, cwd=build)
     run("make", "-s", "-j2", *PROGRAMS, cwd=build)
     return build
 
