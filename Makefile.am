@@ -38,7 +38,7 @@ EXTRA_DIST += tests/fuzz/corpus tests/fuzz/fuzz_api.c tests/fuzz/fuzz_backup.c t
 EXTRA_DIST += tests/lint/owners.py
 EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/runner tests/sim/coverage.min \
     tests/sim/coverage.py tests/unit/no_criterion.sh
-EXTRA_DIST += .clang-tidy tests/lint/analyze.sh tests/lint/eslint.config.cjs tests/lint/older_files.txt \
+EXTRA_DIST += .clang-tidy tests/lint/eslint.config.cjs tests/lint/older_files.txt \
     tests/lint/shellcheck.sh tests/lint/words.sh
 dist-hook:
 	find $(distdir) -name __pycache__ -prune -exec rm -rf {} +
@@ -113,11 +113,8 @@ deb:
 lint:
 	@status=0; for test in $(lint_tests); do \
 	    srcdir='$(srcdir)' builddir=. $(srcdir)/$$test || test $$? -eq 77 || status=1; done; exit $$status
-analyze: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
-	@srcdir='$(srcdir)' $(srcdir)/tests/lint/analyze.sh -std=c23 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
-	    $(libstore_a_CPPFLAGS) $(libtrilith_a_CPPFLAGS) $(trilith_CPPFLAGS) $(CPPFLAGS)
 clang-tidy: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
-	@$(srcdir)/tests/lint/new_code.py clang-tidy -std=c23 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
+	@FILES='$(FILES)' $(srcdir)/tests/lint/new_code.py clang-tidy -std=c23 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
 	    $(libstore_a_CPPFLAGS) $(libtrilith_a_CPPFLAGS) $(trilith_CPPFLAGS) $(tests_unit_test_client_CPPFLAGS) \
 	    -I$(top_srcdir)/tests/lib -I$(top_srcdir)/src/trilith -I$(top_srcdir)/src/trilithd $(CPPFLAGS)
 coverage:
@@ -126,11 +123,11 @@ coverage:
 	UNIT='$(UNIT)' TIER='$(TIER)' NAME='$(NAME)' $(srcdir)/scripts/coverage coverage.build --with-h2o='$(H2O_DIR)'
 check-fresh:
 	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh
-.PHONY: analyze check-fresh clang-tidy coverage lint
+.PHONY: check-fresh clang-tidy coverage lint
 
 clean-local:
 	rm -rf actionlint archive arm64 busybox deb deb.build debian-1? debian-sources fresh-logs fuzz.build go-cache \
 	    kubernetes npm-* planted-* release seaweedfs sim-coverage.build static unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:
-	rm -rf analyze.stamps coverage.build old-* tmpdir.*
+	rm -rf coverage.build old-* tmpdir.*

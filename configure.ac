@@ -97,9 +97,13 @@ dnl   make CFLAGS="-g -O2 -Werror"
 dnl A function without a prototype is an error everywhere: that is how a call into a higher layer, or
 dnl a higher room of src/node, shows.
 TL_WARNINGS="-Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
--Werror=implicit-function-declaration -Wvla -Wimplicit-fallthrough"
-TL_CFLAGS="-std=c23 $TL_WARNINGS -fno-common -pthread"
+-Werror=implicit-function-declaration -Wvla -Wimplicit-fallthrough -Walloca -Wdate-time \
+-Wformat-security -Wkeyword-macro -Wredundant-decls -Wundef"
 AC_SUBST([TL_WARNINGS])
+TL_CFLAGS="-std=c23 $TL_WARNINGS -fno-common -pthread"
+AC_CHECK_DECL([__clang__], [], [TL_CFLAGS="$TL_CFLAGS -Wbidi-chars=any -Wduplicated-branches \
+-Wduplicated-cond -Wflex-array-member-not-at-end -Wjump-misses-init -Wleading-whitespace=spaces \
+-Wlogical-op -Wshift-overflow=2 -Wstrict-flex-arrays -Wtrailing-whitespace=any -Wtrampolines"])
 
 dnl The hardening flags are named one by one, because -fhardened differs between builds of GCC.
 TL_CFLAGS="$TL_CFLAGS -fstack-protector-strong -fstack-clash-protection -fstrict-flex-arrays=3"

@@ -7,6 +7,9 @@
 
 The linters check the tests too, and the type checkers only the other files. The versions are fixed,
 because other versions have other findings.
+
+clang-tidy also runs clang's analyzer on the exempt files in src. It is slow, so it checks only the
+files that have changed since the previous release, unless the variable FILES is "all".
 """
 
 import os
@@ -28,6 +31,18 @@ NPM_PACKAGES = (
     "globals@17.16.0",
     "typescript@6.0.3",  # typescript-eslint does not work with TypeScript 7.
     "typescript-eslint@8.80.0",
+)
+# The checks of `clang --analyze`, which apply to the exempt files too.
+ANALYZER_CHECKS = (
+    "apiModeling.*",
+    "core.*",
+    "deadcode.*",
+    "nullability.Null*",
+    "security.insecureAPI.get*",
+    "security.insecureAPI.mk*",
+    "security.insecureAPI.vfork",
+    "security.insecureAPI.UncheckedReturn",
+    "unix.*",
 )
 SKIPPED = 77
 
@@ -81,17 +96,40 @@ def check_list() -> int:
     return int(bool(added or gone))
 
 
+def unchanged_files() -> set[str]:
+    """Returns the files that are as in the previous release. Without that commit, there are none."""
+    sys.path.insert(0, str(ROOT / "tests/system"))
+    from lib.old_version import PREVIOUS_RELEASE
+
+    if not (ROOT / ".git").exists() or shutil.which("git") is None:
+        return set()
+    released = output_of("git", "-C", ROOT, "ls-tree", "-r", "--name-only", PREVIOUS_RELEASE)
+    changed = output_of("git", "-C", ROOT, "diff", "--name-only", PREVIOUS_RELEASE, "--")
+    if released.returncode != 0 or changed.returncode != 0:
+        return set()
+    return set(released.stdout.splitlines()) - set(changed.stdout.splitlines())
+
+
 def check_c() -> int:
     """Runs in the build directory, to which the compiler's options are relative."""
+    older = parse_list((ROOT / LIST).read_text())
+    names = {*new_files(".c", ".h"), *(name for name in older if re.fullmatch(r"src/.*\.c", name))}
+    if os.environ.get("FILES") != "all":
+        names -= unchanged_files()
+    analyzer = "--checks=-*," + ",".join(f"clang-analyzer-{name}" for name in ANALYZER_CHECKS)
+    # The default of 225,000 explored states for each function would take too long for all files.
+    limit = "-Xclang", "-analyzer-config", "-Xclang", "max-nodes=10000"
 
     def check(name: str) -> int:
-        done = output_of("clang-tidy-22", "--quiet", ROOT / name, "--", "-xc", *sys.argv[2:])
+        checks, options = ([analyzer], limit) if name in older else ([], ())
+        command = "clang-tidy-22", "--quiet", *checks, ROOT / name
+        done = output_of(*command, "--", "-xc", *options, *sys.argv[2:])
         if done.returncode != 0:
             print(done.stdout, end="")
         return done.returncode
 
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        return int(any(list(pool.map(check, new_files(".c", ".h")))))
+        return int(any(list(pool.map(check, sorted(names)))))
 
 
 def check_python() -> int:

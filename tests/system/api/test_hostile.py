@@ -4,7 +4,7 @@ Each attack lasts for Settings.seconds, and until the other clients have their r
 exits, nothing that was acknowledged is lost, and a node's anonymous memory grows by no more than
 --client-memory and what malloc() keeps. How long others wait is compared with a control run, in
 which the same attack goes on against another cluster: the attackers take CPU time from everything
-on this machine. Only `scripts/test bench-timing` enforces that limit.
+on this machine. `pytest --measure` shows a figure beyond that limit.
 """
 
 import asyncio

@@ -1,7 +1,6 @@
 """Runs bench/compare.py briefly, and checks its loads with a fixed rate.
 
-With a round trip between the nodes, the test also measures the latency of gets in round trips
-(bench/timing.py).
+With a round trip between the nodes, the test also measures the latency of gets in round trips.
 """
 
 import re

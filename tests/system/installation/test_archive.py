@@ -92,7 +92,7 @@ def test_the_archive_has_its_documents_and_services(root):
 
     licenses = root.top / "share/doc/trilith/licenses"
     sources = {line.partition("=")[0] for line in (licenses / "SOURCES").read_text().split()}
-    assert {"curl", "glibc", "h2o", "libunistring", "lmdb", "openssl", "xxhash"} <= sources
+    assert set("curl gcc-16 glibc h2o libunistring lmdb openssl xxhash".split()) <= sources
     assert sources == set(os.listdir(licenses)) - {"SOURCES", "common-licenses"}
 
     units = [path.read_text() for path in root.top.glob("lib/systemd/system/*")]
@@ -100,6 +100,12 @@ def test_the_archive_has_its_documents_and_services(root):
     assert len(units) == 8 and paths
     for path in paths:
         assert (root.top / Path(path).relative_to("/usr/local")).exists(), path
+
+
+@pytest.mark.needs("readelf")
+def test_gcc_16_has_compiled_the_programs(root):
+    for name in ("trilithd", "trilith"):
+        assert ") 16." in run("readelf", "-p", ".comment", root.top / "bin" / name)
 
 
 # This script starts a secured cluster whose nodes find each other in DNS. `start` takes the first

@@ -1,6 +1,6 @@
 """Tests the /key-value-store API on three nodes, and compares its performance with /v1/kv.
 
-The tests assert that responses and values are correct. Only bench/timing.py checks the ratios.
+The tests assert that responses and values are correct. `pytest --measure` shows the ratios.
 """
 
 import http.client
