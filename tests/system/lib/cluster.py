@@ -5,6 +5,7 @@ private directory, which is removed unless TRILITH_TEST_KEEP is set. A node that
 fails the test, unless the test names the exit code with wait_exit() or allow_exit().
 """
 
+import errno
 import functools
 import glob
 import hmac
@@ -168,6 +169,18 @@ def release_ports():
         os.close(_reservations.pop())
 
 
+def probe_port(port):
+    """Raises OSError unless a server can listen on the port at every address of the machine."""
+    for family in socket.AF_INET, socket.AF_INET6:
+        try:
+            with socket.socket(family) as probe:
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                probe.bind(("", port))
+        except OSError as error:
+            if error.errno != errno.EAFNOSUPPORT:
+                raise
+
+
 def free_ports(count):
     """Reserves and returns free ports whose peer ports (port + 10000) are free too. They are below
     the kernel's ephemeral range, so they stay free while their node is down."""
@@ -176,11 +189,10 @@ def free_ports(count):
         if len(found) == count:
             return found
         try:
-            for p in (port, port + 10000):
-                with socket.socket() as s:
-                    s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                    s.bind(("127.0.0.1", p))
+            # The reservation comes first, because a probe could make the owner's bind() fail.
             reserve_port(port)
+            probe_port(port)
+            probe_port(port + 10000)
             found.append(port)
         except OSError:
             pass

@@ -3,11 +3,14 @@
 #include "net_world.h"
 
 #include <arpa/inet.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
 #include <signal.h>
+#include <stddef.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/un.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -17,6 +20,11 @@
 #include "trilith/store/crash.h"
 #include "trilith/store/table.h"
 #include "trilith/node/status.h"
+
+/* The ports are below those of the system tests, and below the ephemeral range, from which the
+ * kernel could give a port to any socket while its node is closed. */
+#define PORT_FIRST 10000u
+#define PORTS_COUNT 2000u
 
 uv_loop_t world_loop;
 
@@ -440,22 +448,47 @@ void world_fini(void)
     cr_assert_eq(uv_loop_close(&world_loop), 0, "handles are left open");
 }
 
-static int listen_anywhere(uint16_t *out_port)
+/* Reserves the port until the process ends, in the same way as tests/system/lib/cluster.py. Returns
+ * false if any test has already reserved the port. */
+static bool reserve_port(uint16_t port)
 {
-    int fd = socket(AF_INET, SOCK_STREAM, 0);
-    struct sockaddr_in where = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-    socklen_t where_bytes = sizeof where;
-    cr_assert_eq(bind(fd, (struct sockaddr *)&where, sizeof where), 0);
-    cr_assert_eq(getsockname(fd, (struct sockaddr *)&where, &where_bytes), 0);
-    *out_port = ntohs(where.sin_port);
-    return fd;
+    struct sockaddr_un name = {.sun_family = AF_UNIX};
+    int name_bytes =
+        snprintf(name.sun_path + 1, sizeof name.sun_path - 1, "trilith-test-port-%u", port);
+    socklen_t bytes = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + 1 + (size_t)name_bytes);
+
+    int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    cr_assert_geq(fd, 0);
+    if (bind(fd, (struct sockaddr *)&name, bytes) == 0) return true;
+    (void)close(fd);
+    return false;
+}
+
+/* Returns whether no socket has the port at any address of the family, not even in TIME_WAIT. */
+static bool is_port_free(int family, uint16_t port)
+{
+    int fd = socket(family, SOCK_STREAM, 0);
+    if (fd < 0 && errno == EAFNOSUPPORT) return true;
+    cr_assert_geq(fd, 0);
+
+    struct sockaddr_in v4 = {.sin_family = AF_INET, .sin_port = htons(port)};
+    struct sockaddr_in6 v6 = {.sin6_family = AF_INET6, .sin6_port = htons(port)};
+    int rc = family == AF_INET ? bind(fd, (struct sockaddr *)&v4, sizeof v4)
+                               : bind(fd, (struct sockaddr *)&v6, sizeof v6);
+    (void)close(fd);
+    return rc == 0;
 }
 
 uint16_t world_free_port(void)
 {
-    uint16_t port;
-    (void)close(listen_anywhere(&port));
-    return port;
+    /* The reservation comes first, because a probe could make the owner's bind() fail. */
+    for (uint32_t i = 0; i < PORTS_COUNT; i++) {
+        uint16_t port = (uint16_t)(PORT_FIRST + ((uint32_t)getpid() + i) % PORTS_COUNT);
+        if (reserve_port(port) && is_port_free(AF_INET, port) && is_port_free(AF_INET6, port))
+            return port;
+    }
+    cr_assert_fail("there is no free port");
+    return 0;
 }
 
 struct store_id world_id(uint8_t number)
@@ -585,7 +618,12 @@ struct buf *world_frame(size_t payload_bytes, uint64_t seed)
 
 int world_listen(uint16_t *out_port)
 {
-    int fd = listen_anywhere(out_port);
+    *out_port = world_free_port();
+    int fd = socket(AF_INET, SOCK_STREAM, 0);
+    struct sockaddr_in where = {.sin_family = AF_INET,
+                                .sin_port = htons(*out_port),
+                                .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    cr_assert_eq(bind(fd, (struct sockaddr *)&where, sizeof where), 0);
     cr_assert_eq(listen(fd, 16), 0);
     cr_assert_eq(fcntl(fd, F_SETFL, O_NONBLOCK), 0);
     return fd;

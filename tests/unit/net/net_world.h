@@ -91,6 +91,8 @@ extern const struct credentials *world_credentials;
 void world_init(void);
 void world_fini(void); /* Checks that all nodes are closed and no libuv handle is left. */
 
+/* Returns a port that is free at every address of the machine. No other test gets the port until
+ * this process ends. */
 uint16_t world_free_port(void);
 /* Returns the store id of test node `number`. Larger numbers give larger ids. */
 struct store_id world_id(uint8_t number);
