@@ -15,7 +15,8 @@
  *   WAITING    An obstacle may be temporary, so the change pauses and then returns to READING,
  *              until its deadline. Such obstacles are: the member to be removed has writes that it
  *              has not replicated yet; a shard has no quorum (retried only briefly unless the
- *              caller waits); the node to add does not reply (retried only if the caller waits).
+ *              caller waits); the node to add does not reply (retried only if the caller waits);
+ *              a member is needed that is neither connected nor known to be down.
  *
  * A change can be refused only before it is written, based on what this node knows of the others.
  * Once written, it takes effect in each group whenever that group has a quorum.
@@ -40,6 +41,8 @@ enum change_state {
 };
 
 #define CHANGE_NO_QUORUM "shard_without_quorum"
+#define CHANGE_LOSES_QUORUM "would_lose_quorum"
+#define CHANGE_MEMBER_DOWN "member_down"
 /* The number of election timeouts for which a change waits for a shard to regain its quorum. */
 #define CHANGE_ELECTION_TIMEOUTS 4u
 /* The delay before a blocked membership or shard change is tried again. */
@@ -287,6 +290,21 @@ static bool retry_for_quorum(struct node_change *change)
     return may_wait && schedule_retry(change);
 }
 
+/* Schedules a retry if a member is neither connected nor known to be down, and returns whether it
+ * did. A new node is ready before it has connected to the other followers, for example. The last
+ * attempt is given time to end, so that the caller gets the refusal instead of a timeout. */
+static bool retry_for_connection(struct node_change *change)
+{
+    const struct node *node = change->node;
+    if (node->now_ns + 2 * CHANGE_RETRY_NS >= change->deadline_ns) return false;
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *peer = &node->peers[i];
+        if (peer->id != node->self && !peer->is_up[PEER_CLASS_RAFT] && node_peer_is_up(node, peer))
+            return schedule_retry(change);
+    }
+    return false;
+}
+
 /* ---- decisions ---- */
 
 static void refuse_by_verdict(struct node_change *change, enum placement_verdict verdict)
@@ -488,7 +506,7 @@ static enum placement_verdict keep_member(struct node_change *change, struct pla
         const struct member *member = &next->members[i].member;
         raft_id id = store_id_raft(&member->store_id);
         if (strcmp(member->address, change->address) != 0) continue;
-        refuse(change, "member_down", "the removal of a node that is down cannot be canceled");
+        refuse(change, CHANGE_MEMBER_DOWN, "the removal of a node that is down cannot be canceled");
         if (!is_reachable(change, id)) continue;
         change->report.refusal_code = change->report.refusal = NULL;
         verdict = placement_keep(next, id);
@@ -556,10 +574,9 @@ static bool has_tentative_writes(const struct node_change *change)
     return peer != NULL && peer->tentative_count > 0 && node_peer_is_up(node, peer);
 }
 
-static bool lacks_quorum(const struct node_change *change)
+static bool is_refused_with(const struct node_change *change, const char *code)
 {
-    const char *code = change->report.refusal_code;
-    return code != NULL && strcmp(code, CHANGE_NO_QUORUM) == 0;
+    return change->report.refusal_code != NULL && strcmp(change->report.refusal_code, code) == 0;
 }
 
 /* Returns whether the planned layout `next` gives the member `store` a new replica, whose data it
@@ -619,7 +636,7 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     /* An unreachable voter may be removed even if no majority remains; see
      * is_holder_reachable(). */
     if (report->is_changed && takes_away && !keeps_quorum) {
-        refuse(change, "would_lose_quorum",
+        refuse(change, CHANGE_LOSES_QUORUM,
                "the remaining voters that respond would not be a majority");
     }
     if (report->is_changed && report->refusal == NULL) check_space(change, next, &outlook.plan);
@@ -627,8 +644,8 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
 }
 
 /* Refuses to remove a member that has tentative (not yet replicated) writes. Returns true if a
- * retry was scheduled instead, because of such writes or because a shard (a set of nodes) has no
- * quorum. */
+ * retry was scheduled instead, because of such writes, because a shard (a set of nodes) has no
+ * quorum, or because a member may be about to connect. */
 static bool retry_if_blocked(struct node_change *change)
 {
     bool has_to_send = has_tentative_writes(change);
@@ -636,8 +653,12 @@ static bool retry_if_blocked(struct node_change *change)
         refuse(change, "tentative_writes",
                "the node has tentative writes that it has still to send; try again");
     }
+
+    bool lacks_member =
+        is_refused_with(change, CHANGE_LOSES_QUORUM) || is_refused_with(change, CHANGE_MEMBER_DOWN);
     return (has_to_send && schedule_retry(change)) ||
-           (lacks_quorum(change) && retry_for_quorum(change));
+           (is_refused_with(change, CHANGE_NO_QUORUM) && retry_for_quorum(change)) ||
+           (lacks_member && retry_for_connection(change));
 }
 
 /* Refuses the operator's change, or writes the new placement (list of members and replicas). This

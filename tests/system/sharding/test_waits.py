@@ -139,9 +139,9 @@ def test_an_addition_succeeds_when_the_node_is_ready(new_cluster):
     expect(0, "is ready.\nCan lose 1 more node.", [first], "members", "add", third.address)
     assert third.request("GET", "/readyz", repeats=False).status == 200
 
-    # A node that has responded to its own removal still exits. The removal is refused until
-    # the other voters are known to respond.
-    wait_for(lambda: delete(third, third).status == 200, 20, "the removal")
+    # A node that has responded to its own removal still exits.
+    response = delete(third, third)
+    assert response.status == 200, response
     third.wait_exit(EXIT_DIR)
 
 

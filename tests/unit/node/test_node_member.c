@@ -403,6 +403,82 @@ Test(node_member, a_removal_that_would_lose_the_quorum_is_refused)
     cluster_destroy(cluster);
 }
 
+/* Lets node 2 remove itself while its connection to node 1 is missing for half a second, as it may
+ * be after node 2 has joined. Returns the result. */
+static struct node_change_report remove_while_connecting(struct cluster *cluster, bool is_dry_run)
+{
+    struct request request;
+    cluster_cut(cluster, 1, 2);
+    request_start(&request, &cluster->sites[2], NODE_CHANGE_REMOVE, &cluster->sites[2], is_dry_run);
+    cluster_pass(cluster, 500 * CLUSTER_MS);
+    cluster_heal(cluster);
+
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, request_is_over, &request), "it hangs");
+    cr_assert_eq(request.err, TL_OK, "%s", tl_err_text(request.err));
+    return request.change.report;
+}
+
+/* Returns a cluster of three nodes whose node 0 has founded it, and therefore leads all groups. */
+static struct cluster *grown(void)
+{
+    struct cluster *cluster = cluster_create(1);
+    cluster_form(cluster);
+    for (uint32_t i = 1; i < 3; i++) {
+        site_join(&cluster->sites[i], &cluster->sites[0]);
+        site_start(&cluster->sites[i]);
+    }
+    const struct goal three = {.cluster = cluster, .places = {0, 1, 2}, .count = 3};
+    cr_assert(await_goal(&three, 10 * CLUSTER_S));
+    return cluster;
+}
+
+Test(node_member, a_removal_waits_for_the_connection_to_a_voter_that_is_up)
+{
+    struct cluster *cluster = grown();
+    struct node_change_report report = remove_while_connecting(cluster, true);
+    cr_assert_null(report.refusal, "the dry run: %s", report.refusal);
+    report = remove_while_connecting(cluster, false);
+    cr_assert(report.is_changed, "%s", report.refusal);
+
+    const struct goal two = {.cluster = cluster, .places = {0, 1}, .count = 2};
+    cr_assert(await_goal(&two, 10 * CLUSTER_S));
+    cluster_destroy(cluster);
+}
+
+Test(node_member, keeping_a_member_waits_for_the_connection_to_it)
+{
+    struct cluster *cluster = grown();
+    struct site *first = &cluster->sites[0], *kept = &cluster->sites[1];
+    cluster->sites[2].holds_log = true; /* The removal cannot end without this node. */
+    cr_assert(change(first, NODE_CHANGE_REMOVE, kept, false).is_changed);
+
+    struct request request;
+    cluster_cut(cluster, 0, 1);
+    request_start(&request, first, NODE_CHANGE_KEEP, kept, true);
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+    cluster_heal(cluster);
+    cr_assert(cluster_run(cluster, CLUSTER_S, request_is_over, &request), "it hangs");
+    cr_assert_eq(request.err, TL_OK, "%s", tl_err_text(request.err));
+    cr_assert(request.change.report.is_changed, "%s", request.change.report.refusal);
+    cluster_destroy(cluster);
+}
+
+/* The deadline comes before the voter counts as down. */
+Test(node_member, a_removal_is_refused_in_time_if_the_connection_does_not_come)
+{
+    struct cluster *cluster = grown();
+    struct site *last = &cluster->sites[2];
+    struct node_change removal = {.kind = NODE_CHANGE_REMOVE,
+                                  .deadline_ns = cluster->now_ns + 810 * CLUSTER_MS};
+    struct request request;
+    cluster_cut(cluster, 1, 2);
+    cr_assert_eq(request_change(&request, last, removal, last), TL_OK);
+    cr_assert(cluster_run(cluster, 700 * CLUSTER_MS, request_is_over, &request));
+    cr_assert_eq(request.err, TL_OK, "%s", tl_err_text(request.err));
+    cr_assert_str_eq(request.change.report.refusal_code, "would_lose_quorum");
+    cluster_destroy(cluster);
+}
+
 /* Added members that never caught up are not voters, so the original node alone can commit their
  * removal. */
 Test(node_member, those_that_were_added_and_never_came_can_be_removed)
