@@ -45,12 +45,13 @@ class Server:
         wait_logged(log, "start_delayed")
         return process
 
-    def fail_to_start(self, *wrapper, timeout="0s"):
-        """Returns the exit code and the log of a process that ends by itself."""
+    def fail_to_start(self, code, *wrapper, timeout="0s"):
+        """Returns the log of a process that must end by itself with this exit code."""
         process = self.start("--start-timeout", timeout, wrapper=wrapper, stderr=subprocess.PIPE)
         _, log = process.communicate(timeout=TIMEOUT)
-        process.allow_exit(process.returncode)  # The caller checks the code.
-        return process.returncode, log.decode()
+        process.allow_exit(code)
+        assert process.returncode == code, log
+        return log.decode()
 
     def trilith(self, *words, **options):
         command = [program("trilith"), "-e", self.address, *words]
@@ -117,8 +118,8 @@ def test_shards_that_a_node_ignores_are_logged(server, tmp_path):
 def check_failure(server, code, text, *wrapper, timeout="0s"):
     """Checks that a start fails with this exit code and text, and that it leaves no new files. Only
     a storage failure, which has the code 4, is counted in a file."""
-    actual_code, log = server.fail_to_start(*wrapper, timeout=timeout)
-    assert actual_code == code and text in log, log
+    log = server.fail_to_start(code, *wrapper, timeout=timeout)
+    assert text in log, log
     assert server.files() == (["storage-failures"] if code == 4 else [])
 
 
@@ -139,8 +140,8 @@ def test_invalid_options_are_refused(line):
 
 def test_a_second_process_of_a_node_is_refused(server):
     server.start_and_write()
-    code, log = server.fail_to_start()
-    assert code == 1 and "in use" in log, log
+    log = server.fail_to_start(1)
+    assert "in use" in log, log
 
 
 def test_a_directory_with_other_files_is_refused(server):

@@ -22,6 +22,8 @@ pytestmark = pytest.mark.private_network
 POISONED = f"{BUILD}/tests/system/poisoned"
 JSON = {"Content-Type": "application/json"}
 PREPARE, DECIDE, FINISH = 18, 19, 20  # enum command_type
+# The exit code of a node for each way in which poison.c fails.
+CODES = {"assertion": ABORTED, "signal": -signal.SIGSEGV, "error": EXIT_STORAGE}
 ROWS = {f"key/{n}": str(n) for n in range(100)}
 
 
@@ -30,14 +32,14 @@ def shell(node, command, code=0):
 
 
 @contextlib.contextmanager
-def poisoned(count, *options, env=None):
+def poisoned(count, *options, env=None, how="assertion"):
     """Yields a cluster with ROWS, of which some are only in the log."""
     with Cluster(
         count, ["--start-timeout", "0s", *options], env=env, start=False, secured=True
     ) as cluster:
         for node in cluster.nodes:
             node.program = program("tests/system/poisoned/trilithd")
-            node.allow_exit(0, ABORTED, -signal.SIGSEGV, EXIT_STORAGE)
+            node.allow_exit(0, CODES[how])
             node.start()
         cluster.wait_ready()
         put_all(cluster, dict.fromkeys(ROWS, "old"))
@@ -95,7 +97,7 @@ def follow_manual(cluster, rows, *options):
 
 @pytest.mark.parametrize("how, count", [("assertion", 3), ("signal", 1), ("error", 1)])
 def test_the_data_survives_a_fatal_put(how, count):
-    with poisoned(count) as cluster:
+    with poisoned(count, how=how) as cluster:
         end_all(cluster, "PUT", "/v1/kv/key/0", f"poison:{how}")
         group, index = follow_manual(cluster, ROWS)
 
@@ -111,12 +113,12 @@ def test_the_data_survives_a_fatal_put(how, count):
         output = shell(node, f"{backup} --salvage {option} stopped.backup")
         assert f"entries {index} to " in output and "Saved 100 keys" in output, output
         if count == 1:
-            check_restart(node, group, index)
+            check_restart(node, group, index, CODES[how])
             check_options(node, index)
 
 
-def check_restart(node, group, index):
-    assert node.start(["--log-format", "json"]).wait(120) != 0
+def check_restart(node, group, index, code):
+    node.start(["--log-format", "json"]).wait_exit(code, timeout=120)
     (event,) = (
         json.loads(line) for line in node.log_text().splitlines() if '"apply_failed"' in line
     )
@@ -148,7 +150,7 @@ def test_the_data_survives_a_fatal_entry_in_group_0():
     with poisoned(1) as cluster:
         (node,) = cluster.nodes
         shell(node, "trilith --timeout 2s archive record poison:assertion --bytes 1", None)
-        assert node.wait(120) != 0
+        node.wait_exit(ABORTED, timeout=120)
         assert follow_manual(cluster, ROWS)[0] == 0
 
 
