@@ -169,10 +169,11 @@ def test_changes_arrive_once_through_kills_and_a_reshard(new_cluster, settings):
     for node in cluster.nodes:
         with Watch(node, "key=one") as watch:
             assert "." not in watch.line()["position"]
+            began = time.monotonic()
             revision = write(cluster, "PUT", "/v1/kv/one?ttl=100", "x")["revision"]
             assert watch.events()[0]["revision"] == revision
-        assert 90 <= int(node.get("one").headers["Trilith-TTL"]) <= 100
-        assert 90 <= next(node.rows("one"))["ttl"] <= 100
+        check_remaining(int(node.get("one").headers["Trilith-TTL"]), 100, began)
+        check_remaining(next(node.rows("one"))["ttl"], 100, began)
     assert Watch(node, "prefix=a&since=1").error == "bad_request"
     assert write(cluster, "DELETE", "/v1/kv?prefix={")["deleted"] == 97 * TRANSACTION_KEYS
 
@@ -490,6 +491,7 @@ class TestExpiry:
     def test_a_restore_keeps_ttls_and_leases_but_no_history(self, cluster, new_cluster):
         put_many(cluster, (f"deleted/{n}" for n in range(10)))
         write(cluster, "DELETE", "/v1/kv?prefix=deleted/")
+        began = time.monotonic()
         lease = write(cluster, "POST", "/v1/leases?ttl=500")["lease"]
         put_many(cluster, ["b/leased"], lease=lease)
         put_many(cluster, ["b/timed"], ttl=300)
@@ -509,7 +511,8 @@ class TestExpiry:
         done = run_trilith([node], "restore", backup)
         assert done.returncode == 0, done.stderr
         rows = {row["key"]: row for row in node.rows("b/")}
-        assert 280 <= rows["b/timed"]["ttl"] <= 300 and 480 <= rows["b/leased"]["ttl"] <= 500, rows
+        check_remaining(rows["b/timed"]["ttl"], 300, began)
+        check_remaining(rows["b/leased"]["ttl"], 500, began)
         assert Watch(node, f"prefix=b/&since={position}").error == "compacted"
         assert Watch(node, f"key=absent&since={position}").error == "compacted"
         # A restore adds only the microseconds of a day, and those since the backup, to the revision.
@@ -535,6 +538,12 @@ def tagged_lease(cluster, tag, keys_count, ttl=1000):
     assert int(float(lease)) == int(lease)
     put_many(cluster, (f"{{{tag}}}{n:04}" for n in range(keys_count)), lease=lease)
     return lease
+
+
+def check_remaining(remaining, ttl, began):
+    """Checks the remaining seconds of a TTL that was set after the time `began`. One second is
+    allowed for rounding."""
+    assert ttl - (time.monotonic() - began) - 1 <= remaining <= ttl
 
 
 def expect_leases(cluster, leases):

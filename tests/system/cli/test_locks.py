@@ -6,6 +6,7 @@ import pty
 import signal
 import subprocess
 import sys
+import time
 
 import pytest
 
@@ -259,7 +260,7 @@ def log_length(cluster):
 
 
 def test_hundred_waiters_need_few_log_entries(unused_cluster):
-    first = log_length(unused_cluster)
+    first, began = log_length(unused_cluster), time.monotonic()
     unused_cluster.run("lock", "many", "--", "true")
     assert "grant" not in unused_cluster.run("-o", "table", "log", "show")
     unused_cluster.run("put", "many", "a holder that knows nothing of queues")
@@ -270,7 +271,7 @@ def test_hundred_waiters_need_few_log_entries(unused_cluster):
     count = log_length(unused_cluster) - first
     print(f"locks: 100 waiters: {count} log entries", flush=True)
     # Each client that waits for a lock needs six log entries, plus one lease renewal every 20 s.
-    assert count <= 900
+    assert count <= 900 + 100 * ((time.monotonic() - began) // 20)
 
 
 def test_waiters_keep_their_order_when_others_leave(cluster):

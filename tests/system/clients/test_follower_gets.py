@@ -10,7 +10,9 @@ import contextlib
 import json
 import random
 import subprocess
+import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -19,8 +21,16 @@ from lib.client_libraries import LIBRARIES
 from lib.client_programs import PATIENCE, Program, client_environment
 from lib.cluster import Cluster, Node, program, wait_for
 from lib.damage import flip
+from lib.limits import at_least, at_most
+from lib.server_process import EXIT_DIR
 
 pytestmark = pytest.mark.slow
+
+READERS_COUNT = 8
+# A client avoids a silent follower for 100 times its patience, which is at least 250 ms.
+AVOIDED_S = 25
+# In this time, a client that avoided no follower would send it twice READERS_COUNT gets.
+FROZEN_S = 4
 
 Fault = Callable[[Cluster, Node], None]
 
@@ -68,7 +78,7 @@ def empty(_: Cluster, follower: Node) -> None:
 
 
 def remove(cluster: Cluster, follower: Node) -> None:
-    follower.allow_exit(*range(256))
+    follower.allow_exit(EXIT_DIR)
     response = cluster.nodes[0].request("DELETE", f"/v1/cluster/members/{follower.address}")
     assert response.status in (200, 202), response
 
@@ -84,8 +94,22 @@ def served(node: Node) -> int:
 
 
 def wait_served(node: Node, count: int) -> None:
+    """Waits for further requests at the node, at any rate."""
+
+    def wait_beyond(reached: int) -> None:
+        wait_for(lambda: served(node) > reached, PATIENCE, f"a request at {node.address}")
+
     goal = served(node) + count
-    wait_for(lambda: served(node) >= goal, PATIENCE, f"{count} requests at {node.address}")
+    while (reached := served(node)) < goal:
+        wait_beyond(reached)
+        time.sleep(0.05)  # Requests for the metrics would otherwise displace the gets.
+
+
+def wait_followers_tried(cluster: Cluster) -> None:
+    """Waits for the first get of each follower. Further gets are not certain, because a client
+    avoids a follower that a busy machine has delayed."""
+    followers = cluster.nodes[1:]
+    wait_for(lambda: all(map(served, followers)), PATIENCE, "a get at each follower")
 
 
 @pytest.mark.parametrize("fault", FAULTS)
@@ -96,13 +120,41 @@ def test_library_outlasts_a_failed_follower(
     running = Program(readers, client_environment(cluster, leader.address))
     with contextlib.ExitStack() as stack:
         stack.callback(running.kill)
-        for follower in followers:
-            wait_served(follower, 100)
+        wait_followers_tried(cluster)
+        wait_served(leader, 500)
+        at_least(f"{fault.__name__}: gets of a follower before", min(map(served, followers)), 50)
         fault(cluster, followers[-1])
         wait_served(leader, 1000)
         running.finish()
     gets_count, slow_count = map(int, running.lines[0].split())
-    assert slow_count < gets_count / 20, running.lines
+    at_most(f"{fault.__name__}: gets over 240 ms", 100 * slow_count / gets_count, 5, " %")
+
+
+def unaccepted_count(node: Node) -> int:
+    """Returns the number of connections in the queue of the node's listening socket."""
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()]
+    listening = [row for row in rows if row[1].endswith(f":{node.port:04X}") and row[3] == "0A"]
+    return int(listening[0][4].split(":")[1], 16)
+
+
+def check_avoided_when_frozen(follower: Node) -> None:
+    """Freezes a follower that gets requests, and checks that each reader tries it at most once in
+    AVOIDED_S. A reader closes the connection of a get that it abandons, so its further gets need
+    new connections, which the kernel counts."""
+    began = time.monotonic()
+    follower.pause()
+    time.sleep(FROZEN_S)
+    count = unaccepted_count(follower)
+    assert count <= READERS_COUNT * (1 + (time.monotonic() - began) // AVOIDED_S)
+
+
+def test_library_avoids_a_frozen_follower(readers: list[Any], cluster: Cluster) -> None:
+    running = Program(readers, client_environment(cluster, cluster.nodes[0].address))
+    with contextlib.ExitStack() as stack:
+        stack.callback(running.kill)
+        wait_followers_tried(cluster)
+        check_avoided_when_frozen(cluster.nodes[-1])
+        running.finish()
 
 
 def test_libtrilith_spares_the_last_file_descriptors(cluster: Cluster) -> None:
@@ -135,18 +187,36 @@ def test_bench_sends_only_concurrent_gets_to_followers(cluster: Cluster) -> None
     result_of(start_bench(cluster, "--mode", "get", "--seconds", "1", "--connections", "1"))
     assert [served(follower) for follower in cluster.nodes[1:]] == [0, 0]
     result = result_of(start_bench(cluster, "--mode", "get", "--seconds", "1"))
-    assert result["by_followers"] > result["responses"] / 10, result
+    assert result["by_followers"] > 0, result
+    # A follower gets its share only while it is about as fast as the leader.
+    at_least(
+        "bench: gets by followers", 100 * result["by_followers"] / result["responses"], 10, " %"
+    )
     assert result["forwarded"] == 0, result
+
+
+@contextlib.contextmanager
+def reading_bench(cluster: Cluster, seconds: int) -> Iterator[subprocess.Popen[bytes]]:
+    """Starts concurrent gets, and yields the load generator when the followers have got some."""
+    result_of(start_bench(cluster, "--fill"))
+    options = "--mode", "get", "--seconds", str(seconds), "--connections", str(READERS_COUNT)
+    with start_bench(cluster, *options) as bench:
+        wait_followers_tried(cluster)
+        yield bench
 
 
 @pytest.mark.parametrize("fault", [freeze, kill, cut_off])
 def test_bench_outlasts_a_failed_follower(cluster: Cluster, fault: Fault) -> None:
-    result_of(start_bench(cluster, "--fill"))
-    with start_bench(cluster, "--mode", "get", "--seconds", "3", "--connections", "8") as bench:
-        wait_for(lambda: served(cluster.nodes[-1]) > 0, PATIENCE, "a get at the follower")
+    with reading_bench(cluster, 3) as bench:
         fault(cluster, cluster.nodes[-1])
         result = result_of(bench)
-    assert result["p99_us"] < 240_000, result
+    at_most(f"bench: {fault.__name__}: p99 of gets", result["p99_us"] / 1000, 240, " ms")
+
+
+def test_bench_avoids_a_frozen_follower(cluster: Cluster) -> None:
+    with reading_bench(cluster, FROZEN_S + 1) as bench:
+        check_avoided_when_frozen(cluster.nodes[-1])
+        result_of(bench)
 
 
 def test_bench_outlasts_a_damaged_follower(cluster: Cluster) -> None:

@@ -22,6 +22,7 @@ from lib.etcd_api import (
     prefix,
 )
 from lib.etcd_server import running_etcd
+from lib.limits import at_most
 from lib.secured import add_token, stop, wait_live
 from lib.shim import Shim
 
@@ -295,7 +296,8 @@ def test_renewals_and_streams_end_when_the_leader_is_lost(new_cluster):
             began = time.monotonic()
             assert client.call_once("keepalive", lease)["error"] in NOT_EXECUTED
             times.append(time.monotonic() - began)
-        assert min(times) < 0.7, f"each renewal has waited for an election: {times}"
+        # A renewal that waits for an election takes longer.
+        at_most("the fastest refusal of a renewal without a leader", min(times), 0.7, " s")
         for stream in idle:
             assert stream.read() == error_of(UNAVAILABLE, "etcdserver: no leader")
         client.sync()

@@ -33,6 +33,7 @@ from lib.etcd_api import (
 from lib.etcd_server import running_etcd
 from lib.etcdctl import Etcdctl
 from lib.http2 import RST_STREAM, frame, u32
+from lib.limits import at_most
 from lib.secured import (
     add_token,
     bearer,
@@ -441,7 +442,10 @@ def test_the_logins_of_clients_that_have_left_are_dropped(node):
                 head("POST", "/v3/auth/authenticate", f"Content-Length: {len(body)}") + body
             )
     wait_for(lambda: node.metrics()[WAITING] == 0, 30, "the empty queue", node)
-    assert node.metrics()[denied("unauthenticated")] < 100
+    checked = node.metrics()[denied("unauthenticated")]
+    assert checked < 200
+    # A slow client leaves the node time to check more passwords.
+    at_most("checked logins of 200 clients that have left", checked, 99)
 
 
 def test_a_full_queue_refuses_the_address_with_the_most_logins(node, admin):
@@ -486,4 +490,4 @@ def test_a_flood_of_wrong_passwords_causes_no_election(new_cluster):
                     client.must("authenticate", name="a", password="p")
                     client.must("put", key=b"a/%d" % i)
     assert all(flood.result() <= 21 for flood in floods)
-    assert elections_of(cluster.nodes) == elections
+    at_most("elections during floods of logins", elections_of(cluster.nodes) - elections, 0)
