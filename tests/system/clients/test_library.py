@@ -131,3 +131,10 @@ def test_a_client_skips_another_cluster_until_its_own_is_gone(installation, new_
                 node.kill()
             print(file=client.stdin, flush=True)
     assert client.returncode == 0
+
+
+@pytest.mark.needs("g++")
+def test_the_header_is_valid_cplusplus():
+    warnings = ["-Wall", "-Wextra", "-Wpedantic", "-Werror"]
+    header = f"{ROOT}/include/trilith/client.h"
+    assert output("g++", "-std=c++11", *warnings, "-fsyntax-only", "-xc++", header) == ""
