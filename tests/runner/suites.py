@@ -3,6 +3,7 @@
 Unit tests are found in the makefiles, and system tests of the tiers 1 to 3 by their markers.
 """
 
+import hashlib
 import re
 
 from step import HALF, IDLE, QUARTER, ROOT, WHOLE, Step
@@ -16,6 +17,10 @@ SYSTEM_FILES = {
 }
 MAKEFILES = "".join(path.read_text() for path in sorted(ROOT.glob("[st]*/*/local.mk")))
 UNIT_TESTS = re.findall(r"(?m)^tests_unit_test_(\w+)_SOURCES =", MAKEFILES)
+# The unit tests of the node that run many nodes or tablets, as a pattern for Criterion.
+HEAVY_TESTS = "node_@(archives|demote|drain|locks|pace|readiness|replace|replicas|shards)/*"
+# The checksums of the scripts with which the static archive has last passed its tests.
+ARCHIVE_SUMS = "tests/runner/archive.sha256"
 
 
 def pytest(names, options="", **settings):
@@ -30,32 +35,41 @@ def large(name, options="", share=QUARTER, after=("build",), **settings):
     return Step(f"large-{name}", pytest(name, options, **settings), share, after)
 
 
+def files_of_tier(number):
+    """Returns the names of the files that have a marker for this tier."""
+    marker = f"mark.tier({number})"
+    return [name for name, path in SYSTEM_FILES.items() if marker in (ROOT / path).read_text()]
+
+
 def third_tier(first, shares):
     """Returns a step for each file that has tests of the third tier, beginning with the steps that
     run alone, and the names in `first`. `shares` has the files that need more than a quarter of the
     machine."""
     steps = []
-    for name in dict.fromkeys([*first, *SYSTEM_FILES]):
+    for name in dict.fromkeys([*first, *files_of_tier(3)]):
         text = (ROOT / SYSTEM_FILES[name]).read_text()
-        if "mark.tier(3)" in text:
-            after = ("build-old",) if "build_old" in text else ("build",)
-            command = pytest(name, "--tier 3")
-            steps.append(Step(f"long-{name}", command, shares.get(name, QUARTER), after))
+        after = ("build-old",) if "build_old" in text else ("build",)
+        command = pytest(name, "--tier 3")
+        steps.append(Step(f"long-{name}", command, shares.get(name, QUARTER), after))
     return sorted(steps, key=lambda step: step.share != WHOLE)
 
 
-def unit_tests(prefix, directory):
+def unit_test(prefix, directory, name):
+    """Returns a step for a program of unit tests. The heavy tests of the node have the name
+    "heavy", and the step "node" leaves them out."""
+    program = {
+        "heavy": f"node --filter '{HEAVY_TESTS}'",
+        "node": f"node --filter '!({HEAVY_TESTS})'",
+    }.get(name, name)
     # Criterion starts a session for each test, and Linux divides the CPU time equally among
     # sessions (see "autogroup" in sched(7)). So unit tests cannot run in idle time.
-    return [
-        Step(
-            f"{prefix}-{name}",
-            f"cd {directory}; tests/unit/test_{name}",
-            HALF,
-            (f"build-{prefix}",),
-        )
-        for name in UNIT_TESTS
-    ]
+    command = f"cd {directory}; tests/unit/test_{program}"
+    return Step(f"{prefix}-{name}", command, HALF, (f"build-{prefix}",))
+
+
+def have_archive_scripts_changed():
+    rows = map(str.split, (ROOT / ARCHIVE_SUMS).read_text().splitlines())
+    return any(hashlib.sha256((ROOT / name).read_bytes()).hexdigest() != old for old, name in rows)
 
 
 def simulator(name, first=1, **seeds):
@@ -107,6 +121,7 @@ BUSYBOX = (
     "scripts/debian-packages unpack $(dpkg --print-architecture) build/busybox busybox-static; }; "
 )
 
+# The first tier, except for its unit tests, which `--all` runs under AddressSanitizer instead.
 FIRST = [
     Step("build", f"{BUILD} optimized", after=()),
     Step("build-unit", f"{BUILD} unit build"),
@@ -117,10 +132,30 @@ FIRST = [
     simulator("sim-sample", first=1001, mixed=20),
     # The sample includes a seed in which LMDB fails to split a page of 4 KiB.
     Step("random-sample", "cd build; ./trilith-random --seed 1001 --seeds 12", IDLE),
-    # This compiles the test files once. Otherwise each of pytest's workers would.
-    Step("build-pytest", "/usr/bin/python3 -m pytest -q --collect-only --tier all", HALF),
-    *unit_tests("unit", "build"),
-    Step("first-tier", f"{PYTEST} --tier 1 -n auto", after=("build-pytest",)),
+    Step("first-tier", pytest(" ".join(files_of_tier(1)), "--tier 1 -n auto"), HALF),
+]
+OPTIMIZED_UNIT = [unit_test("unit", "build", name) for name in UNIT_TESTS]
+ASAN_BUILDS = [
+    Step("build-asan", f"{BUILD} asan", IDLE),
+    Step("build-asan-unit", f"{BUILD} unit build-asan", IDLE, ("build-asan",)),
+]
+ASAN_UNIT = [unit_test("asan-unit", "build-asan", name) for name in UNIT_TESTS]
+ARCHIVE = [
+    # The step `archive` checks that the flag has not reached the programs.
+    Step(
+        "build-archive",
+        "rm -rf build/archive; CPPFLAGS=-DTL_SMALL_MAPS "
+        "scripts/build-archive $(dpkg --print-architecture) build/archive",
+        IDLE,
+    ),
+    Step(
+        "archive",
+        BUSYBOX
+        + pytest("archive", "--tier 4", directory="build/archive")
+        + f'; sums=$(sha256sum $(cut -c 67- {ARCHIVE_SUMS})); echo "$sums" >{ARCHIVE_SUMS}',
+        HALF,
+        ("build-archive",),
+    ),
 ]
 
 BASIC_FILES = "basic basic_commands basic_failures basic_start"
@@ -130,15 +165,11 @@ ASAN_FILES = (
 BUILD_OLD = Step("build-old", "cd tests/system; /usr/bin/python3 -B -m lib.old_version", IDLE)
 SECOND = [
     BUILD_OLD,
-    # The step `archive` checks that the flag has not reached the programs.
-    Step(
-        "build-archive",
-        "rm -rf build/archive; CPPFLAGS=-DTL_SMALL_MAPS "
-        "scripts/build-archive $(dpkg --print-architecture) build/archive",
-        IDLE,
-    ),
-    Step("build-asan", f"{BUILD} asan", IDLE),
-    Step("build-asan-unit", f"{BUILD} unit build-asan", IDLE, ("build-asan",)),
+    *ASAN_BUILDS,
+    *(ARCHIVE if have_archive_scripts_changed() else []),
+    # This compiles the test files once. Otherwise each of pytest's workers would.
+    Step("build-pytest", "/usr/bin/python3 -m pytest -q --collect-only --tier all", HALF),
+    unit_test("unit", "build", "heavy"),
     Step(
         "second-tier",
         f"{PYTEST} --tier 2 -n auto -m 'not alone'",
@@ -151,12 +182,6 @@ SECOND = [
         + pytest(ASAN_FILES, "--tier 1,2,4 -n auto -k 'not a_thousand_right_logins'"),
         after=("build-asan",),
     ),
-    Step(
-        "archive",
-        BUSYBOX + pytest("archive", "--tier 4", directory="build/archive"),
-        HALF,
-        ("build-archive",),
-    ),
     Step("cost", if_installed("valgrind") + "make -s -C build bench/lockstep; bench/cost.py"),
     Step(
         "make-check",
@@ -165,14 +190,13 @@ SECOND = [
         HALF,
         ("build-unit",),
     ),
-    *unit_tests("asan-unit", "build-asan"),
+    *ASAN_UNIT,
     Step("fuzz-corpus", "cd build-asan; ../tests/fuzz/run.py --replay", HALF, ("build-asan-unit",)),
-    simulator("sim-mixed", mixed=220),
-    simulator("sim-tablets", transactions=8, contention=6, zones=3, lasting=9, exchange=3),
-    simulator("sim-group", watches=30, expiry=30, restarts=30, learners=10, keys=8),
-    simulator("sim-versions", versions=30),
+    simulator("sim-mixed", mixed=40),
+    simulator("sim-tablets", transactions=2, contention=2, zones=1, lasting=2, exchange=1),
+    simulator("sim-group", watches=8, expiry=8, restarts=8, learners=3, keys=2),
+    simulator("sim-versions", versions=8),
     Step("random-versions", "cd build; ./trilith-random --versions --seed 1 --seeds 24", IDLE),
-    Step("analyze", if_installed("clang-22") + "make -s -C build analyze", IDLE),
     Step(
         "asan-random",
         "cd build-asan; ./trilith-random --seed 1001 --seeds 12",
@@ -205,11 +229,20 @@ SECOND = [
 
 LONG = [
     BUILD_OLD,
+    *ASAN_BUILDS,
     Step("build-tsan", f"{BUILD} tsan", IDLE),
+    *ARCHIVE,
     Step("planted-sim", "tests/planted/run.py --detector sim", IDLE),
     # With this many seeds, the simulator fails if one of its counters is still zero.
     simulator("sim-counters", mixed=2000),
     simulator("sim-profiles", rollback=100, lasting=30, exchange=20, contention=30, versions=200),
+    simulator("sim-more-tablets", transactions=8, zones=3),
+    simulator("sim-more-group", watches=30, expiry=30, restarts=30, learners=10, keys=8),
+    Step(
+        "clang-tidy-all",
+        if_installed("clang-tidy-22") + "make -s -C build clang-tidy FILES=all",
+        IDLE,
+    ),
     Step("random-counters", "cd build; ./trilith-random --versions --seed 15 --seeds 200", IDLE),
     Step(
         "sim-coverage",
@@ -267,6 +300,8 @@ LONG = [
     Step("clocks-upgrade", pytest("clocks", "--tier 4"), after=("build-old",)),
     Step("volume", pytest("volumes", "--tier 4 -k steady_volume-plain", minutes=3)),
     Step("volume-restart", pytest("volumes", "--tier 4 -k 'restart and plain'", minutes=3)),
+    *ASAN_UNIT,
+    unit_test("asan-unit", "build-asan", "heavy"),
     Step("tsan-unit", "cd build-tsan; tests/unit/test_view_threads", HALF, ("build-tsan",)),
     Step("tsan-system", "builddir=build-tsan " + pytest(BASIC_FILES), HALF, ("build-tsan",)),
     healing("healing-4", "HEAL_EVENTS=4"),
@@ -399,8 +434,7 @@ RELEASE = [
         install("golang-go golang-etcd-server-dev default-jdk-headless")
         + pytest("go_java", "--tier 4"),
     ),
-    BUILD_OLD,
-    Step("bench-timing", "bench/timing.py", after=("build-old",)),
+    Step("bench-timing", "bench/timing.py"),
 ]
 
 MEASURE = "--tier 4 --measure -s"
@@ -458,7 +492,7 @@ ON_REQUEST = [
 ]
 
 SUITES = {
-    "first": FIRST,
+    "first": FIRST + OPTIMIZED_UNIT,
     "all": FIRST + SECOND,
     "long": LONG,
     "release": RELEASE,

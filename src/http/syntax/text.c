@@ -53,8 +53,9 @@ void text_discard(struct text *text)
 
 /* Makes space for `count` more bytes, plus spare capacity so that the text is rarely resized. If
  * the memory is refused, the spare part is halved down to 0, so that the text fails only if its
- * content does not fit. */
-static bool text_grow(struct text *text, size_t count)
+ * content does not fit. If this function were inlined, _FORTIFY_SOURCE would know the size of the
+ * new block, and would therefore check every copy into a text. */
+[[gnu::noinline]] static bool text_grow(struct text *text, size_t count)
 {
     if (text->is_refused) return false;
     for (size_t spare = TL_MAX(text->capacity / 2, SPARE_BYTES_MIN);; spare /= 2) {

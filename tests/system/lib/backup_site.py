@@ -12,7 +12,7 @@ from pathlib import Path
 from subprocess import PIPE
 
 from lib.backups import read
-from lib.cluster import BUILD, Cluster, run_trilith, wait_for
+from lib.cluster import BUILD, FAST_RCLONE, Cluster, run_trilith, wait_for
 from lib.shim import ALLOW_PRELOAD, Clock
 
 TIMEOUT = 180
@@ -160,7 +160,7 @@ class Site:
         return subprocess.Popen(
             [*wrapper, *self.command(*words, config=self.config_without(variables, scripts))],
             cwd=self.dir,
-            env={"PATH": f"{scripts}:{path}", **variables},
+            env={"PATH": f"{scripts}:{path}", **FAST_RCLONE, **variables},
             **{"stdout": PIPE, "stderr": PIPE, "start_new_session": True, **(options or {})},
         )
 

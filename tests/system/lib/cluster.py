@@ -34,6 +34,8 @@ BUILD = os.path.abspath(
 )
 # The environment variable with the argument of the current test's marker `timing`.
 TIMING = "TRILITH_TEST_TIMING"
+# Without this variable, rclone spends half of its start on a table for its terminal interface.
+FAST_RCLONE = {"TCELL_MINIMIZE": "1"}
 
 # A node refuses credential files that the group can write.
 os.umask(os.umask(0) | 0o022)

@@ -55,6 +55,9 @@ def test_a_blocked_move_is_unfinished_and_names_the_node(browser, new_cluster):
     own, victim = cluster.nodes[0], cluster.nodes[-1]
     cluster.wait_preferred_leaders()
     open_healthy(browser, own, "shards")
+    # With a slow disk, a leader of group 0 would delay the request to reshard beyond its timeout.
+    transfer = json.dumps({"group": 0, "address": own.address})
+    assert own.request("POST", "/v1/cluster/leader", transfer).status == 200
     # The victim is still planned with, but can complete no copy before it is killed.
     assert victim.request("POST", "/v1/faults/slow-disk", '{"ms":5000}').status == 200
     assert own.request("POST", "/v1/cluster/reshard", '{"shards":3}').status == 202

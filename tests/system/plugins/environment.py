@@ -8,7 +8,7 @@ import tempfile
 import pytest
 
 from lib import needs, reaper
-from lib.cluster import BUILD, ROOT, TIMING, release_ports
+from lib.cluster import BUILD, FAST_RCLONE, ROOT, TIMING, release_ports
 from lib.server_process import check_exits
 from plugins.selection import marker_value, needs_of
 
@@ -30,7 +30,7 @@ def pytest_addoption(parser):
 
 def pytest_configure():
     os.environ["PATH"] += f":/usr/sbin:/sbin:{ROOT}/build-tools/bin"
-    os.environ.update(builddir=BUILD, srcdir=ROOT)
+    os.environ.update(builddir=BUILD, srcdir=ROOT, **FAST_RCLONE)
     os.environ.setdefault(
         "LSAN_OPTIONS", f"suppressions={ROOT}/tests/lib/lsan.supp:print_suppressions=0"
     )

@@ -14,7 +14,8 @@ def marker_value(item, name, default):
 
 
 def tier_of(item):
-    tier = marker_value(item, "tier", 2)
+    sample = item.get_closest_marker("sample")
+    tier = 2 if sample and item.callspec.id in sample.args else marker_value(item, "tier", 2)
     if tier not in TIERS:
         raise pytest.UsageError(f"{item.nodeid}: the tier is {tier!r}, but must be 1, 2, 3 or 4")
     return tier
