@@ -167,10 +167,11 @@ static void wait_while_disk_hangs(void)
 }
 
 static thread_local uint64_t portion_writes, portion_bytes;
+static thread_local off_t portion_end; /* the offset at which the last write ends */
 
 /* Counts and delays a write of pages to a table. The write of a meta page is shorter, and syncs
- * itself. */
-static void count_write(int fd, ssize_t bytes)
+ * itself. A write that continues the last one is no further request for the disk. */
+static void count_write(int fd, ssize_t bytes, off_t end)
 {
     if (fd < 0 || fd >= FDS_MAX || !is_table[fd] || bytes <= 0 || bytes % 4096 != 0) return;
     const char *page_us = getenv("TL_SHIM_PAGE_US");
@@ -179,7 +180,8 @@ static void count_write(int fd, ssize_t bytes)
 
     struct shared *s = shared_get();
     if (s == NULL) return;
-    portion_writes++;
+    if (portion_writes == 0 || end - bytes != portion_end) portion_writes++;
+    portion_end = end;
     portion_bytes += (uint64_t)bytes;
     if (portion_writes > s->portion_writes) s->portion_writes = portion_writes;
     if (portion_bytes > s->portion_bytes) s->portion_bytes = portion_bytes;
@@ -190,7 +192,7 @@ ssize_t writev(int fd, const struct iovec *parts, int parts_count)
     static thread_local typeof(writev) *real_writev;
     if (real_writev == NULL) real_writev = dlsym(RTLD_NEXT, "writev");
     ssize_t rc = real_writev(fd, parts, parts_count);
-    count_write(fd, rc);
+    if (rc > 0 && fd < FDS_MAX && is_table[fd]) count_write(fd, rc, lseek(fd, 0, SEEK_CUR));
     return rc;
 }
 
@@ -309,7 +311,7 @@ ssize_t pwrite(int fd, const void *data, size_t bytes, off_t offset)
         return end_failure(real_pwrite(fd, data, bytes, offset), &s->lose);
     }
     ssize_t rc = real_pwrite(fd, data, bytes, offset);
-    count_write(fd, rc);
+    count_write(fd, rc, offset + rc);
     if (fd >= 0 && fd < FDS_MAX && is_meta[fd] && rc == (ssize_t)bytes && shared_get() != NULL) {
         shared_get()->commits_count++;
     }
