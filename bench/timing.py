@@ -27,7 +27,7 @@ ROUNDS = (
     6  # With an odd number, the median misses every other fault that shows in half of the runs.
 )
 TOLERANCE = 0.3  # the share of the previous release's median by which a figure may be worse
-PYTEST = ["/usr/bin/python3", "-m", "pytest", "-q", "--measure", "--no-skips"]
+PYTEST = ["/usr/bin/python3", "-m", "pytest", "-q", "--measure", "--no-skips", "--tier=1,2,3"]
 
 
 class Run(NamedTuple):

@@ -19,6 +19,10 @@ MAKEFILES = "".join(path.read_text() for path in sorted(ROOT.glob("[st]*/*/local
 UNIT_TESTS = re.findall(r"(?m)^tests_unit_test_(\w+)_SOURCES =", MAKEFILES)
 # The unit tests of the node that run many nodes or tablets, as a pattern for Criterion.
 HEAVY_TESTS = "node_@(archives|demote|drain|locks|pace|readiness|replace|replicas|shards)/*"
+BASIC_FILES = "basic basic_commands basic_failures basic_start"
+ASAN_FILES = (
+    f"{BASIC_FILES} command_line crash_points etcd_users exits faults security_hostile shell"
+)
 # The checksums of the scripts with which the static archive has last passed its tests.
 ARCHIVE_SUMS = "tests/runner/archive.sha256"
 
@@ -30,9 +34,10 @@ def pytest(names, options="", **settings):
     return " ".join(filter(None, [PYTEST, *paths, options, *values]))
 
 
-def large(name, options="", share=QUARTER, after=("build",), **settings):
-    """Returns a step that repeats system tests of the first two tiers with larger sizes."""
-    return Step(f"large-{name}", pytest(name, options, **settings), share, after)
+def large(name, options="", share=QUARTER, after=("build",), tiers="1,2,3", **settings):
+    """Returns a step that repeats system tests with larger sizes."""
+    command = pytest(name, f"--tier {tiers} {options}".strip(), **settings)
+    return Step(f"large-{name}", command, share, after)
 
 
 def files_of_tier(number):
@@ -65,6 +70,11 @@ def unit_test(prefix, directory, name):
     # sessions (see "autogroup" in sched(7)). So unit tests cannot run in idle time.
     command = f"cd {directory}; tests/unit/test_{program}"
     return Step(f"{prefix}-{name}", command, HALF, (f"build-{prefix}",))
+
+
+def asan_system(name, options, share=WHOLE):
+    """Returns a step that runs system tests with the programs of the build for AddressSanitizer."""
+    return Step(name, "builddir=build-asan " + pytest(ASAN_FILES, options), share, ("build-asan",))
 
 
 def have_archive_scripts_changed():
@@ -158,10 +168,6 @@ ARCHIVE = [
     ),
 ]
 
-BASIC_FILES = "basic basic_commands basic_failures basic_start"
-ASAN_FILES = (
-    f"{BASIC_FILES} command_line crash_points etcd_users exits faults security_hostile shell"
-)
 BUILD_OLD = Step("build-old", "cd tests/system; /usr/bin/python3 -B -m lib.old_version", IDLE)
 SECOND = [
     BUILD_OLD,
@@ -176,12 +182,7 @@ SECOND = [
         after=("build-pytest", "build-old"),
     ),
     Step("alone", f"{PYTEST} --tier 2 -m alone"),
-    Step(
-        "asan-system",
-        "builddir=build-asan "
-        + pytest(ASAN_FILES, "--tier 1,2,4 -n auto -k 'not a_thousand_right_logins'"),
-        after=("build-asan",),
-    ),
+    asan_system("asan-system", "--tier 1,2,4 -n auto"),
     Step("cost", if_installed("valgrind") + "make -s -C build bench/lockstep; bench/cost.py"),
     Step(
         "make-check",
@@ -268,7 +269,7 @@ LONG = [
     large("disk_damage", "-k random_damage", rounds=30),
     large("failed_writes", "-k single_node", frames=20),
     large("failover", tries=20),
-    large("handover", tries=20, rounds=2),
+    large("handover", tiers="2", tries=20, rounds=2),
     large("hostile", "-m 'not alone'", seconds=10),
     large("large_restart", rows=1_000_000),
     large("log_archive", rounds=3, restores=20),
@@ -281,8 +282,8 @@ LONG = [
     large("recover", "-k kill", kills=1000),
     large("redo", "-k all_nodes", cuts=25),
     large("repair", "-k flipped", flips=100),
-    large("resharding", kills=15),
-    large("slow_flush", seconds=60),
+    large("resharding", tiers="2", kills=15),
+    large("slow_flush", "-k follower", seconds=60),
     large("snapshot", rows=400_000, kills=6, rate=0),
     large("sweeps", "-k power_cuts", cuts=10),
     large("tentative", rounds=10),
@@ -302,6 +303,7 @@ LONG = [
     Step("volume-restart", pytest("volumes", "--tier 4 -k 'restart and plain'", minutes=3)),
     *ASAN_UNIT,
     unit_test("asan-unit", "build-asan", "heavy"),
+    asan_system("asan-long", "--tier 3 -k 'not a_thousand_right_logins'", QUARTER),
     Step("tsan-unit", "cd build-tsan; tests/unit/test_view_threads", HALF, ("build-tsan",)),
     Step("tsan-system", "builddir=build-tsan " + pytest(BASIC_FILES), HALF, ("build-tsan",)),
     healing("healing-4", "HEAL_EVENTS=4"),
@@ -385,7 +387,12 @@ RELEASE = [
     release_test(
         "images", "release_images", ["pack-amd64", "pack-arm64"], prefix=install("qemu-user")
     ),
-    Step("clients", pytest("client_packages", directory=FILES), QUARTER, ("build", "pack-clients")),
+    Step(
+        "clients",
+        pytest("client_packages", "--tier 2,3", directory=FILES),
+        QUARTER,
+        ("build", "pack-clients"),
+    ),
     Step(
         "workflows",
         from_conda("actionlint", "actionlint", "actionlint") + "build/actionlint/bin/actionlint",

@@ -266,6 +266,7 @@ def test_retries_are_replayed_after_a_slow_leader_is_corrected(new_cluster, sett
         assert read(leader, f"once{n}").body == b"x"
 
 
+@pytest.mark.tier(3)
 def test_retry_after_is_accurate_for_a_full_table_and_clocks_set_back(new_cluster, settings):
     cluster = new_cluster(3, ["--idempotency-records", "20"], start=False)
     for clock in start_with_clocks(cluster, settings.shim, [8 * HOUR] * 3):

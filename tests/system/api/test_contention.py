@@ -173,6 +173,7 @@ def test_a_tenant_with_400_connections_does_not_block_another(cluster, settings)
     at_most("contention: a scan beside transactions against beside puts", busy_ms / plain_ms, 3)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize(
     "timing",
     ["long", pytest.param("default", marks=[pytest.mark.tier(3), pytest.mark.timing("default")])],

@@ -437,6 +437,8 @@ class TestOpenCluster:
         with small_cluster() as other:
             yield other
 
+    @pytest.mark.tier(3)
+    @pytest.mark.sample("uploads", "ambiguous")
     @pytest.mark.parametrize("attack", ATTACKS)
     def test_other_clients_are_served(self, cluster, other, settings, seed, attack):
         name = attack.__name__

@@ -215,6 +215,8 @@ def test_many_keys_are_adopted_purged_and_released(new_cluster, options):
     assert {int(group["versions_digest"], 16) for group in data_groups(node).values()} == {0}
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("single")
 @layouts
 def test_versions_outlast_other_traffic_a_crash_and_a_lost_disk(new_cluster, options):
     cluster = new_cluster(3, [*options, "--history", "16MiB", "--log-retain", "0"])
@@ -251,6 +253,8 @@ def test_a_node_without_a_replica_reads_the_versions(new_cluster):
     assert all(content_of(node) == content for node in cluster.nodes)
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("single-sharded")
 @pytest.mark.parametrize("source", LAYOUTS)
 @pytest.mark.parametrize("target", LAYOUTS)
 def test_a_restore_keeps_versions_and_horizon(new_cluster, tmp_path, source, target):

@@ -152,6 +152,7 @@ def test_changes_arrive_once_while_leaders_die(cluster, settings):
     follow_while(cluster, settings.changes, faults)
 
 
+@pytest.mark.tier(3)
 def test_changes_arrive_once_through_kills_and_a_reshard(new_cluster, settings):
     cluster = new_cluster(6, ["--shards", "1"])
 
@@ -588,6 +589,7 @@ def check_owners(cluster):
         assert read(node, f"/v1/leases/{own}").json()["error"]["code"] == "no_lease"
 
 
+@pytest.mark.tier(3)
 def test_leases_with_shards_survive_restores_and_a_move(new_cluster):
     # With --replicas 1, each lease is stored on only one of the two nodes, so the other node must
     # forward requests.

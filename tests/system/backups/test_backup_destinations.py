@@ -103,6 +103,7 @@ def test_a_destination_may_refuse_listings_and_flushes(site):
     assert restored_value(site) == "unflushed" and len(listed_names(site)) == 4
 
 
+@pytest.mark.tier(3)
 def test_append_only_mode_neither_renames_nor_deletes(site):
     """Checks that the mode neither renames nor deletes, and that the files of failed uploads are
     not taken for backups."""

@@ -67,6 +67,7 @@ def sftp_remote(site):
             server.kill()
 
 
+@pytest.mark.tier(3)
 @needs_mounts
 @pytest.mark.parametrize("mount", [READ_ONLY_FOLDER, MOUNTED_FILE], ids=["folder", "file"])
 def test_sftp_works_with_a_configuration_that_cannot_be_saved(site, mount):

@@ -166,6 +166,7 @@ def test_a_forced_run_deletes_nothing(site):
     assert with_manifests(*paths, site.back_up(**KEEP_NOTHING)) == site.files()
 
 
+@pytest.mark.tier(3)
 def test_a_failed_backup_changes_nothing(site):
     """Checks that a failed backup changes neither the stored backups nor the record of the last
     backup, and releases the lock that excludes other backups."""

@@ -289,6 +289,7 @@ def pause_reader(count, options):
         assert command.returncode == 0 and verify(path)["keys"] == 48
 
 
+@pytest.mark.tier(3)
 def test_a_blocked_backup_keeps_its_snapshots():
     """Tests clusters with and without shards at once, because each waits for a minute."""
     with ThreadPoolExecutor() as pool:

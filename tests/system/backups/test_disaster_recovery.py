@@ -360,6 +360,7 @@ def check_transfers(listed, surviving_keys, bank, archive_end):
     assert all(key.startswith(("triple/", "bank/account/", "bank/receipt/")) for key in listed)
 
 
+@pytest.mark.tier(3)
 def test_a_lost_shard_lists_the_torn_transfers(seed):
     stop, save, refused, newest, single = transcript_of("After a lost shard")
     with new_site(6, "--shards", "2") as site:

@@ -95,6 +95,8 @@ def follow_manual(cluster, rows, *options):
     return int(group), int(index)
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("assertion-3")
 @pytest.mark.parametrize("how, count", [("assertion", 3), ("signal", 1), ("error", 1)])
 def test_the_data_survives_a_fatal_put(how, count):
     with poisoned(count, how=how) as cluster:
@@ -154,6 +156,8 @@ def test_the_data_survives_a_fatal_entry_in_group_0():
         assert follow_manual(cluster, ROWS)[0] == 0
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("decide")
 @pytest.mark.parametrize(
     "step, count", [(PREPARE, 1), (DECIDE, 1), (FINISH, 3)], ids=["prepare", "decide", "finish"]
 )

@@ -136,6 +136,7 @@ def test_any_moment_is_restored_without_shards(settings, seed):
         check_restore(site)
 
 
+@pytest.mark.tier(3)
 def test_any_moment_is_restored_with_shards(settings, seed):
     with new_site(4, *SHARDS) as site:
         site.settings |= site.create_signing_key("signing")
@@ -145,6 +146,7 @@ def test_any_moment_is_restored_with_shards(settings, seed):
         check_restore(site, "--shards", "1")
 
 
+@pytest.mark.tier(3)
 def test_a_shard_is_archived_while_another_has_no_quorum():
     """Checks that the entries of one shard are archived without a restore point while the other
     shard has no quorum."""

@@ -19,6 +19,7 @@ def site():
         yield site
 
 
+@pytest.mark.tier(3)
 def test_a_defective_segment_ends_the_restorable_period(site):
     with new_site() as other:
         archiver = other.begin()

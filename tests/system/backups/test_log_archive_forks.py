@@ -98,6 +98,7 @@ def test_two_archivers_continue_the_same_segment(site):
         swap()
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("can_list", [True, False], ids=["listed", "unlisted"])
 def test_the_backups_of_a_copy_displace_no_others(site, can_list):
     """Without a listing, a cluster cannot see the fork, and adds its backup to the same timeline."""

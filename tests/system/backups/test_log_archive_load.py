@@ -110,6 +110,7 @@ def test_an_import_of_500_mb_with_the_default_settings():
         check_no_gap(site)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize(
     "is_slow", [pytest.param(False, marks=pytest.mark.tier(3)), True], ids=["fast", "slow"]
 )
@@ -146,6 +147,7 @@ def test_an_exchange_of_all_members():
         check_no_gap(site)
 
 
+@pytest.mark.tier(3)
 def test_the_archiver_waits_for_the_only_replica_with_the_entries():
     with new_site(1, *SHORT_LOG) as site:
         new = add_members(site, 2)

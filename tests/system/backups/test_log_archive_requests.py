@@ -82,6 +82,7 @@ def counted(server, what):
     assert listings > 0 and len(others) <= REQUESTS_MAX, others
 
 
+@pytest.mark.tier(3)
 def test_the_requests_do_not_grow_with_the_archive():
     def archive(key):
         """Writes a key, and runs an archiver until it has recorded that write."""

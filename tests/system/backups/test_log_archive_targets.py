@@ -58,6 +58,7 @@ def test_the_time_of_a_slow_backup_is_that_of_its_data(site):
     assert began < moment <= manifest_of(site.store / name)["time_ms"] / 1000 < written
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("is_restarted", [False, True], ids=["same archiver", "new archiver"])
 def test_a_slow_clock_does_not_move_a_deletion_before_the_target(site, is_restarted):
     clock = site.control_clock()

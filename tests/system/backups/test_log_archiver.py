@@ -24,6 +24,7 @@ def site():
         yield site
 
 
+@pytest.mark.tier(3)
 def test_two_archivers_may_overlap(site):
     """Suspends an archiver while it uploads a manifest, which arrives after another archiver has
     stored the same entries."""
@@ -110,6 +111,7 @@ def test_a_failed_read_in_a_takeover_causes_no_gap(site):
     assert list(site.store.glob("*/*")) == [backup.parent]
 
 
+@pytest.mark.tier(3)
 def test_nothing_is_deleted_or_restored_after_a_failed_read(site):
     backup = site.back_up()
     archiver = site.begin()

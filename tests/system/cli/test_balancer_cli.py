@@ -210,6 +210,7 @@ def target():
         yield cluster
 
 
+@pytest.mark.tier(3)
 def test_data_is_copied(source, target):
     """Tests import, backup, restore and export through load balancers that send each request to
     another node."""

@@ -88,6 +88,7 @@ def test_each_judged_figure_is_in_its_file(timing):
         assert [name for name in run.floors if not re.fullmatch(pattern, name)] == [], run.path
 
 
+@pytest.mark.tier(3)
 def test_each_run_selects_its_tests(timing):
     """Each alternative of a -k expression must select a test, and each --set a setting."""
     for run in filter(lambda run: run.is_pytest, timing.RUNS.values()):

@@ -398,6 +398,7 @@ def writer(sharded):
         assert sharded.nodes[0].request("DELETE", f"/v1/kv/moving/{i}").status == 200
 
 
+@pytest.mark.tier(3)
 def test_export_during_writes_has_each_key_once(cluster, sharded, writer):
     _, lines = cluster.original
     for i in range(3):
@@ -424,6 +425,7 @@ def test_export_during_writes_has_each_key_once(cluster, sharded, writer):
         assert json.loads(seen[-1]) == {"keys": len(rows)}
 
 
+@pytest.mark.tier(3)
 def test_progress_is_shown_only_on_a_terminal(cluster, sharded):
     path, _ = cluster.original
     for words in (("export", os.path.join(sharded.dir, "shown")), ("import", path)):
@@ -467,6 +469,7 @@ def test_export_reads_the_only_surviving_node(new_cluster):
         assert other.nodes[0].get("key49").body == b"49"
 
 
+@pytest.mark.tier(3)
 def test_export_after_a_lost_shard_names_missing_tablets(cluster, new_cluster):
     """Tests an export after both members of a shard are lost, which leaves one replica of its
     tablets on other nodes, and again after some of those replicas are lost."""

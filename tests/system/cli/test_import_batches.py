@@ -245,6 +245,7 @@ def test_scattered_keys_are_written_in_full_batches_of_neighbors(mode, tags, val
     assert all(node.rows[row["key"]]["value"] == row["value"] for row in rows)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("options, winner", [((), "3"), (("--if-absent",), "1")])
 def test_repeated_scattered_keys_keep_their_order_and_share_batches(options, winner):
     count = 48 * BATCH

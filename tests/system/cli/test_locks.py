@@ -259,6 +259,7 @@ def log_length(cluster):
     return cluster.nodes[0].request("GET", "/v1/log?limit=1").json()["last"]
 
 
+@pytest.mark.tier(3)
 def test_hundred_waiters_need_few_log_entries(unused_cluster):
     first, began = log_length(unused_cluster), time.monotonic()
     unused_cluster.run("lock", "many", "--", "true")

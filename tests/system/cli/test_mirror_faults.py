@@ -96,6 +96,8 @@ def sync(cluster, source, prefixes, fault=None):
     return all(process.returncode == 0 for process in processes)
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("unsharded")
 @pytest.mark.parametrize(
     "layouts", [["unsharded"], ["tagged", "untagged"]], ids=["unsharded", "with_shards"]
 )

@@ -79,6 +79,7 @@ def private_etc(cluster, monkeypatch):
     run("umount", "/etc")
 
 
+@pytest.mark.tier(3)
 def test_default_endpoint_is_used_without_an_address():
     """Checks that trilith uses 127.0.0.1:8081 if trilith.conf is missing or has no address."""
     assert "127.0.0.1:8081" in trilith("get", "k", code=5)

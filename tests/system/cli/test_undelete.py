@@ -178,6 +178,7 @@ def test_export_reads_only_an_intact_backup(cluster):
     expect(2, "too many arguments", nodes, "export", path, output, output)
 
 
+@pytest.mark.tier(3)
 def test_large_deletion_is_found_among_others(new_cluster, settings):
     """Tests finding an accidental deletion that spans several revisions, and exporting its keys,
     with intended deletions before and after it. Uses a load balancer and a read-only token."""

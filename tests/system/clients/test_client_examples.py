@@ -213,6 +213,7 @@ def reshard(cluster, work, count):
     assert results[0].returncode == 0, results
 
 
+@pytest.mark.tier(3)
 def test_examples_outlast_faults_and_a_reshard(command, new_cluster, settings, seed):
     """Runs the example programs while, in each round, a leader is killed, a leader is paused, and
     the number of shards changes."""
@@ -236,6 +237,7 @@ def test_examples_outlast_faults_and_a_reshard(command, new_cluster, settings, s
         print(f"client_examples: {settings.rounds} rounds of faults, {work.check()}", flush=True)
 
 
+@pytest.mark.tier(3)
 def test_examples_work_behind_a_balancer(command, new_cluster, seed):
     """Runs the example programs through a load balancer while a node is killed. The members' own
     addresses accept connections but never respond."""
@@ -260,6 +262,7 @@ def test_examples_work_behind_a_balancer(command, new_cluster, seed):
         print(f"client_examples: behind a balancer, {work.check()}", flush=True)
 
 
+@pytest.mark.tier(3)
 def test_examples_survive_a_long_outage_or_end_with_an_error(command, new_cluster):
     """Stops the cluster until every timeout and TTL of the examples has passed. To save time, the
     test runs copies in which these are two seconds."""

@@ -28,6 +28,7 @@ main();
 """
 
 
+@pytest.mark.tier(3)
 def test_generated_client_stores_binary_data(new_cluster, tmp_path):
     def run(*words, **options):
         return subprocess.run(["node", *words], cwd=tmp_path, check=True, timeout=300, **options)

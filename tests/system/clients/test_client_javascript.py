@@ -53,6 +53,8 @@ def test_prepared_responses_are_handled(library, name):
     run_node(library.project, f"{name}.test.js")
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("unsharded")
 @pytest.mark.needs("openssl")
 @pytest.mark.parametrize("options", [[], ["--shards", "1"]], ids=["unsharded", "sharded"])
 def test_interface_and_documented_code_work(library, new_cluster, tmp_path, options):

@@ -41,6 +41,7 @@ def example(page, language, cluster):
     return code, re.search(r"(?:#|//) (.*)", code)[1]
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("page", ["README.md", "clients/python/README.md"])
 def test_the_wheel_works_beside_the_packages_of_the_system(files, page, new_cluster, tmp_path):
     [wheel] = files.glob("trilith-*.whl")
@@ -76,6 +77,7 @@ def git_url(tmp_path_factory):
     return f"git+file://{path}"
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("git")
 def test_pip_installs_from_git(git_url, new_cluster, tmp_path):
     """The system's packages stand in for PyPI."""
@@ -97,6 +99,8 @@ def each_npm(request, monkeypatch):
         assert run("npm", "--version") == request.param
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample(NPM_VERSION)
 @pytest.mark.needs("git")
 def test_npm_installs_from_git_as_the_manual_says(each_npm, git_url, new_cluster, tmp_path):
     manual = Path(ROOT, "docs/javascript.md").read_text()

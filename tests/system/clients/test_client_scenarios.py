@@ -130,6 +130,7 @@ def check_copies(command, env):
         assert (values, scene.node.get("n").body) == ([1, 2, 3, 4], b"4")
 
 
+@pytest.mark.tier(3)
 def test_copies_of_a_process_lose_no_write(command, copy_shim):
     interpreter, script = command("scenarios")
     flags = ["--single-threaded"] if interpreter == "node" else []
@@ -149,6 +150,8 @@ def test_transaction_functions_end(command, options):
         assert walker.lines == ["ba" if options else "ab", "yielded", "timeout"]
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("python-unsharded-2s", "javascript-sharded-2s")
 @pytest.mark.parametrize(
     "outage_s", [2, pytest.param(30, marks=pytest.mark.tier(3))], ids="{}s".format
 )
@@ -222,6 +225,8 @@ class InterferingProxy(Balancer):
         return super()._begin_request(connection, head)
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("python-unsharded-compacted", "javascript-sharded-compacted")
 @pytest.mark.parametrize(
     "is_compacted",
     [True, pytest.param(False, marks=pytest.mark.tier(3))],

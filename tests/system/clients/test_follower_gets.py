@@ -112,6 +112,8 @@ def wait_followers_tried(cluster: Cluster) -> None:
     wait_for(lambda: all(map(served, followers)), PATIENCE, "a get at each follower")
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("c-kill")
 @pytest.mark.parametrize("fault", FAULTS)
 def test_library_outlasts_a_failed_follower(
     readers: list[Any], cluster: Cluster, fault: Fault
@@ -148,6 +150,7 @@ def check_avoided_when_frozen(follower: Node) -> None:
     assert count <= READERS_COUNT * (1 + (time.monotonic() - began) // AVOIDED_S)
 
 
+@pytest.mark.tier(3)
 def test_library_avoids_a_frozen_follower(readers: list[Any], cluster: Cluster) -> None:
     running = Program(readers, client_environment(cluster, cluster.nodes[0].address))
     with contextlib.ExitStack() as stack:
@@ -157,6 +160,7 @@ def test_library_avoids_a_frozen_follower(readers: list[Any], cluster: Cluster) 
         running.finish()
 
 
+@pytest.mark.tier(3)
 def test_libtrilith_spares_the_last_file_descriptors(cluster: Cluster) -> None:
     leader, *followers = cluster.nodes
     script = 'ulimit -n 200; for _ in {1..100}; do exec {fd}</dev/null; done; exec "$0"'
@@ -205,6 +209,8 @@ def reading_bench(cluster: Cluster, seconds: int) -> Iterator[subprocess.Popen[b
         yield bench
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("kill")
 @pytest.mark.parametrize("fault", [freeze, kill, cut_off])
 def test_bench_outlasts_a_failed_follower(cluster: Cluster, fault: Fault) -> None:
     with reading_bench(cluster, 3) as bench:

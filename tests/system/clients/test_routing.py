@@ -105,6 +105,7 @@ def test_forwarded_response_names_the_leader(plain):
     assert "Trilith-Leader" not in leader.get("stone").headers
 
 
+@pytest.mark.tier(3)
 def test_bench_sends_requests_to_the_leaders(cluster):
     """Checks that trilith-bench sends most requests directly to the tablets' leaders. An election
     may cause a few to be forwarded."""
@@ -180,6 +181,7 @@ def fake(request):
     fake.close()
 
 
+@pytest.mark.tier(3)
 def test_wrong_address_of_a_leader_gets_no_key_and_no_token(plain, fake, tmp_path):
     _, entry = places(plain)
     token_file = tmp_path / "token"
@@ -237,6 +239,7 @@ def test_shards_shows_a_hot_tag(plain):
     assert len(json.loads(run_trilith([entry], "-o", "json", "shards", "--tablets").stdout)) == 24
 
 
+@pytest.mark.tier(3)
 def test_failed_leader_causes_no_error(new_cluster):
     """Checks that a libtrilith client sees no error, and that each increment is applied once, when
     a leader hangs or dies."""

@@ -326,7 +326,7 @@ def put_with_short_lease(ctl, key, value):
     return done.returncode == 0
 
 
-@pytest.mark.tier(1)
+@pytest.mark.tier(2)
 def test_watches_and_leases_survive_kills_and_restarts(cluster):
     ctl = Etcdctl(cluster.nodes)
     lease = ctl("lease", "grant", str(KEPT_TTL_S))[1]

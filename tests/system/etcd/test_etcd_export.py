@@ -227,6 +227,7 @@ def branch_sizes(path):
     return sizes
 
 
+@pytest.mark.tier(3)
 def test_large_values_and_deep_trees_survive_changes(new_cluster):
     """The values exceed one run of the sort, and the order of their revisions is random."""
     cluster = new_cluster(1, ["--max-value-size", "2MiB"])
@@ -258,6 +259,7 @@ def test_large_values_and_deep_trees_survive_changes(new_cluster):
         assert etcd.must("range", **ALL)["kvs"] == wanted[19000:]
 
 
+@pytest.mark.tier(3)
 def test_the_memory_does_not_grow_with_the_data():
     rows, limit = 400_000, 80 * MIB
 

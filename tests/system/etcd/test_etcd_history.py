@@ -51,6 +51,7 @@ def check_events(watch, versions):
             assert event["prev_kv"]["value"] == value_of(version - 1)
 
 
+@pytest.mark.tier(3)
 def test_a_list_and_watches_outlast_3000_updates_and_a_rolling_restart():
     versions = range(1, 31)
     with limited_cluster(3, 2 * GIB) as cluster:
@@ -200,6 +201,7 @@ def test_the_history_stays_within_an_eighth_of_the_memory():
         assert 63 * MIB < node.metrics()["trilith_history_bytes"] <= 64 * MIB
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("sign", ["list", "watch"])
 def test_a_client_that_moves_to_another_node_finds_its_revision(sign):
     with limited_cluster(3, 2 * GIB) as cluster:

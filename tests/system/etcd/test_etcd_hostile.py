@@ -616,6 +616,7 @@ def test_the_gets_of_a_transaction_do_not_see_later_transactions(cluster):
         stop_when_idle(node)
 
 
+@pytest.mark.tier(3)
 def test_large_ranges_are_read_and_deleted(new_cluster):
     cluster = new_cluster(3, ["--allow-stepwise-deletes"])
     keys = [b"big/%05d" % i for i in range(3500)]

@@ -98,6 +98,7 @@ def drain(call, on_step=lambda: None):
 # ---- rows ----
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("py:grpc")
 def test_lists_under_churn_equal_the_gets_of_a_transaction(new_cluster, seed):
     """A transaction builds its response in memory, before the keys change."""
@@ -164,6 +165,7 @@ def test_the_gateway_streams_in_each_version_of_http(new_cluster):
 # ---- sizes ----
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("cgroups")
 def test_large_and_concurrent_lists_with_default_options(new_cluster):
     cluster = new_cluster(1, start=False)

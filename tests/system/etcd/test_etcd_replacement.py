@@ -296,6 +296,8 @@ def site(addresses):
         yield site
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("any_certificate")
 @pytest.mark.parametrize(
     "has_users, goes_back",
     [

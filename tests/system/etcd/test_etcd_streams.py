@@ -423,6 +423,7 @@ def check_etcd3(node, modules):
             script.kill()
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("npm")
 @pytest.mark.parametrize("server", ["control", "trilith"])
 def test_the_client_etcd3_works_across_a_restart(new_cluster, server):

@@ -401,6 +401,7 @@ def test_a_backup_has_users_roles_and_blocked_names(new_cluster, node, admin):
 # ---- many logins ----
 
 
+@pytest.mark.tier(3)
 def test_a_thousand_right_logins_after_a_restart_succeed(node, admin, settings):
     """Each login has its own connection. Together they need more than the preauth memory."""
     users_count = settings.users

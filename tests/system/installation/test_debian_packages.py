@@ -39,18 +39,21 @@ def run(checkout, *words, **variables):
     )
 
 
+@pytest.mark.tier(3)
 def test_a_package_of_another_architecture_is_unpacked(checkout):
     done = run(checkout, "unpack", "arm64", "root", "zlib1g")
     assert done.returncode == 0, done
     assert (checkout / "root/usr/lib/aarch64-linux-gnu/libz.so.1").exists()
 
 
+@pytest.mark.tier(3)
 def test_an_outdated_library_fails_the_check(checkout):
     done = run(checkout, "check", "openssl=3.0.9-1", "lmdb=9")
     assert done.returncode == 1 and "openssl 3.0.9-1 is out of date" in done.stderr, done
     assert "lmdb" not in done.stderr
 
 
+@pytest.mark.tier(3)
 def test_the_index_of_the_security_updates_is_required(checkout):
     mirror = checkout / "mirror"
     done = run(checkout, "check", "lmdb=9", SECURITY_MIRROR="file:/absent")

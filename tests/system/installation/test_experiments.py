@@ -371,6 +371,7 @@ def lab(lab_ports, tmp_path, monkeypatch):
             pass
 
 
+@pytest.mark.tier(3)
 def test_a_real_cluster_behaves_as_the_page_says(lab, settings):
     parts, commands = read_page()
     runner = Runner(commands, settings)

@@ -85,6 +85,7 @@ def script(tmp_path):
     assert os.listdir(tmp_path / "checkout") == ["scripts"], "a failed build has left files"
 
 
+@pytest.mark.tier(3)
 def test_configure_rejects_a_symbolic_or_missing_library(tmp_path, symbolic):
     configure = os.path.join(ROOT, "configure")
     text = run(configure, "-q", code=1, cwd=tmp_path, **symbolic)

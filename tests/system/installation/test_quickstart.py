@@ -296,6 +296,7 @@ def test_missing_packages_are_named():
     ), done.stdout
 
 
+@pytest.mark.tier(2)
 @pytest.mark.needs("cc")
 @pytest.mark.parametrize(
     "present, chosen",

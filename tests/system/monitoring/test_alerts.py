@@ -174,6 +174,7 @@ def scraped():
         return {"healthy": scrape_at_rest(cluster), "lost": lost}
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("py:yaml")
 def test_each_alert_fires_only_for_its_cause(scraped, tmp_path):
     healthy, lost = scraped["healthy"], scraped["lost"]

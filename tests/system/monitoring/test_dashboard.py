@@ -143,6 +143,7 @@ def fill(cluster, count):
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
+@pytest.mark.tier(3)
 def test_shards_and_their_moves_are_shown(browser, new_cluster):
     cluster = new_cluster(4, [*NODE_OPTIONS, "--shards", "2"])
     fill(cluster, 2000)
@@ -207,6 +208,7 @@ def test_shards_and_their_moves_are_shown(browser, new_cluster):
     assert "moving" not in browser.text("#summary, #shard-list") and browser.texts("#map .lost")
 
 
+@pytest.mark.tier(3)
 def test_the_replacement_of_a_dead_node_is_shown(browser, new_cluster):
     """Checks what the dashboard says while a node fails, and a node without a zone replaces it."""
     cluster = new_cluster(3, [*NODE_OPTIONS, "--shards", "1", "--replace-after", "5s"], start=False)
@@ -232,6 +234,7 @@ def test_the_replacement_of_a_dead_node_is_shown(browser, new_cluster):
     browser.inspect("healing")
 
 
+@pytest.mark.tier(3)
 def test_a_large_cluster_is_summarized_with_its_zones_and_backups(browser, new_cluster):
     cluster = new_cluster(18, ["--shards", "6"], start=False)
     for node in cluster.spread_over("a", "b", "c").nodes:
@@ -654,6 +657,7 @@ def test_a_link_is_broken_and_restored(browser, cluster):
     browser.wait_healthy()
 
 
+@pytest.mark.tier(3)
 def test_full_disks_are_shown(browser, cluster):
     first, *others = cluster.followers() + [cluster.leader()]
     browser.show("faults")
@@ -676,6 +680,7 @@ def test_full_disks_are_shown(browser, cluster):
     browser.wait_healthy()
 
 
+@pytest.mark.tier(3)
 def test_the_page_survives_a_restart_of_its_node(browser, cluster):
     own = cluster.nodes[0]
     assert own.put("present", "yes").status == 201
@@ -838,6 +843,7 @@ class Proxy(http.server.BaseHTTPRequestHandler):
     do_GET = do_HEAD = do_PUT = do_DELETE = serve
 
 
+@pytest.mark.tier(3)
 def test_the_page_works_through_a_proxy(browser, node):
     assert node.put("proxied", "granite " * 10, {"Content-Type": "text/plain"}).status == 201
     with serving(Proxy) as proxy:

@@ -50,6 +50,7 @@ def summaries_with(browser, pattern):
 # ---- moves ----
 
 
+@pytest.mark.tier(3)
 def test_a_blocked_move_is_unfinished_and_names_the_node(browser, new_cluster):
     cluster = new_cluster(6, [*NODE_OPTIONS, "--shards", "2"])
     own, victim = cluster.nodes[0], cluster.nodes[-1]
@@ -92,6 +93,7 @@ def elected(cluster, tablet):
     return [address for address, _ in sorted(found, key=lambda match: int(match[1]))]
 
 
+@pytest.mark.tier(3)
 def test_a_tablet_lists_its_own_elections(browser, new_cluster):
     cluster = new_cluster(6, [*NODE_OPTIONS, "--shards", "2"])
     assert run_trilith(cluster.nodes, "reshard", "3").returncode == 0
@@ -145,6 +147,7 @@ def test_a_restart_causes_no_event_about_another_node(browser, new_cluster, endi
     assert browser.text("#event-list").count(silence) == (1 if ending == signal.SIGKILL else 0)
 
 
+@pytest.mark.tier(3)
 def test_the_figures_are_old_while_the_node_is_down(browser, new_cluster):
     cluster = new_cluster(3, NODE_OPTIONS)
     own, *others = cluster.nodes
@@ -254,6 +257,8 @@ def test_a_cluster_without_a_first_leader_is_forming(browser, new_cluster):
     browser.wait_summary("bad", "No quorum")
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("one")
 @pytest.mark.parametrize("count, options", [(4, []), (7, ["--shards", "2"])], ids=["one", "shards"])
 def test_a_removed_node_says_so(browser, new_cluster, count, options):
     """The node learns of its removal after an election timeout. This one spans several polls."""

@@ -258,6 +258,7 @@ class Proxy(http.server.BaseHTTPRequestHandler):
         self.serve()
 
 
+@pytest.mark.tier(3)
 def test_versions_work_behind_a_proxy_that_fails(browser, node):
     write(node, "cfg/far", "granite", "slate")
     with serving(Proxy) as proxy:

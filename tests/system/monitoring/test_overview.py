@@ -222,6 +222,8 @@ def test_events_survive_restarts(new_cluster):
     assert len(events(third, "disk_full")) == 2
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("crash-one_group")
 @pytest.mark.parametrize("options", [[], ["--shards", "1"]], ids=["one_group", "shards"])
 @pytest.mark.parametrize("sig", [signal.SIGKILL, signal.SIGTERM], ids=["crash", "stop"])
 def test_a_restart_repeats_no_event_about_another_node(new_cluster, options, sig):

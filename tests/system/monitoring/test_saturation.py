@@ -10,6 +10,7 @@ from lib.shim import start_with_shims
 pytestmark = [pytest.mark.needs("memory", "/proc/self/schedstat"), pytest.mark.slow]
 
 
+@pytest.mark.tier(3)
 def test_status_names_the_nodes_that_keep_waiting_for_their_disks(new_cluster):
     cluster = new_cluster(3, ["--flush-memory", "16MiB"], start=False)
     start_with_shims(cluster)

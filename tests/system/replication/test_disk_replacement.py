@@ -8,6 +8,8 @@ from lib.membership import expect_keys, write_keys
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("plain")
 @pytest.mark.parametrize(
     "count, options", [(3, []), (6, ["--shards", "2"])], ids=["plain", "shards"]
 )

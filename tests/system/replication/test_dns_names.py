@@ -185,6 +185,7 @@ def check_command_line(cluster):
     assert "down" not in table, table
 
 
+@pytest.mark.tier(3)
 def test_a_rolling_restart_works_while_the_first_name_server_is_down(
     new_cluster, name_servers, monkeypatch
 ):

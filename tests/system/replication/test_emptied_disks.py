@@ -55,6 +55,7 @@ def assert_waits(cluster, emptied):
             assert int(r.headers["Retry-After"]) >= 1, r.headers
 
 
+@pytest.mark.tier(3)
 def test_an_emptied_node_rejoins_under_load(cluster, seed):
     """Deletes the data directory of a leader or follower, stopped or running, under load, and
     checks that the node rejoins. A running node exits at its next commit, and the test restarts
@@ -94,6 +95,7 @@ def test_an_emptied_node_rejoins_under_load(cluster, seed):
         print(f"emptied_disks: {load.acked} writes acknowledged, none lost; {load.judged()}")
 
 
+@pytest.mark.tier(3)
 def test_no_order_of_starts_forms_a_new_cluster(cluster, seed):
     """Stops all nodes, empties one, and checks that no new cluster forms whether the empty node
     starts first, second or last. The first round empties the node that originally formed the
@@ -150,6 +152,7 @@ def tentative_rows(node):
     }
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("which", [0, 2], ids=["first_is_kept", "last_is_kept"])
 def test_two_emptied_nodes_form_no_cluster(cluster, which):
     """Checks that two emptied nodes of three never form a new cluster, and that the third node's

@@ -173,6 +173,7 @@ def at_once(scenario, cases):
         pytest.fail("\n".join(failures), pytrace=False)
 
 
+@pytest.mark.tier(3)
 def test_a_second_machine_may_end_when_the_new_one_is_ready(new_cluster):
     def scenario(group):
         first, second, _ = group.cluster.nodes
@@ -212,6 +213,7 @@ def test_all_spares_may_end_at_once(new_cluster):
     group.wait_first_shape()
 
 
+@pytest.mark.tier(3)
 def test_removals_do_not_shrink_the_shards(new_cluster):
     group = Group(new_cluster, 2)
     with group.load():
@@ -225,6 +227,7 @@ def test_removals_do_not_shrink_the_shards(new_cluster):
         group.wait_first_shape()
 
 
+@pytest.mark.tier(3)
 def test_dead_members_leave_the_list(new_cluster):
     def scenario(group, launches_first):
         with group.load():

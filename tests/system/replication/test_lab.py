@@ -134,6 +134,7 @@ def test_only_the_majority_accepts_writes(lab, groups):
         assert node.get("stone").body == b"basalt", node.name
 
 
+@pytest.mark.tier(3)
 def test_a_bridge_loses_no_write(lab):
     """Checks that no write is lost when two pairs of nodes are connected only through node 3, which
     forms a majority with either pair."""

@@ -122,6 +122,7 @@ def test_a_follower_catches_up_under_load(cluster, settings):
     )
 
 
+@pytest.mark.tier(3)
 def test_a_transfer_survives_kills_of_receiver_and_sender(cluster, settings, seed):
     away, rows = cluster.followers()[0], settings.rows
     chance = random.Random(seed)

@@ -266,6 +266,8 @@ def roll(c, versions, rounds):
     return changes
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("single")
 @pytest.mark.parametrize("kind", KINDS)
 def test_rolling_upgrade_and_rollback_under_load(kind, old, settings, new_cluster):
     """Clients send increments with safe retries, and values of 1 MiB. Every increment must count

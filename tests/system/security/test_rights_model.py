@@ -133,6 +133,8 @@ def etcd_probes(client, key):
         yield "watch", READ, is_prefix, not created.get("canceled")
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("one_group")
 @pytest.mark.parametrize("options", [[], ["--shards", "1"]], ids=["one_group", "shards"])
 def test_rights_follow_the_model(new_cluster, settings, options):
     seed = settings.seed or random.randrange(1, 2**32)

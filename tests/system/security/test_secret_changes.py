@@ -153,6 +153,8 @@ def start_for_rotation(cluster):
     return old, new
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("one_group")
 @with_and_without_shards
 def test_no_write_fails_while_the_secret_is_replaced(new_cluster, count, options):
     cluster = new_cluster(count, options=options, secured=True, start=False)
@@ -179,6 +181,7 @@ def test_no_write_fails_while_the_secret_is_replaced(new_cluster, count, options
     stop(*cluster.nodes)
 
 
+@pytest.mark.tier(3)
 @with_and_without_shards
 def test_no_write_fails_while_an_open_cluster_is_closed(new_cluster, count, options):
     cluster = new_cluster(count, options=options)

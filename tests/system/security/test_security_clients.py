@@ -644,6 +644,7 @@ def test_certificates_are_judged_as_by_other_clients(tmp_path, capfd, name):
         assert capfd.readouterr().err.count("HTTP 403") == count
 
 
+@pytest.mark.tier(3)
 def test_common_certificate_algorithms_work(new_cluster, tmp_path):
     """Tests certificates from an intermediate CA with each common key and signature algorithm, for
     both the node and its clients."""

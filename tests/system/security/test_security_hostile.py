@@ -474,6 +474,7 @@ def test_an_open_node_refuses_tls(new_cluster):
 # ---- TLS handshakes that cost much CPU time ----
 
 
+@pytest.mark.tier(3)
 def test_expensive_handshakes_are_refused(new_cluster):
     """Checks that the node refuses TLS handshakes whose key exchange or client certificates would
     cost too much CPU time."""

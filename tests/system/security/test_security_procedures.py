@@ -395,6 +395,7 @@ def test_a_new_cluster_is_secured_and_gets_certificates(operator):
     assert operator.commands_run == operator.page.commands(FUNCTIONS, *FOR_NEW_CLUSTER)
 
 
+@pytest.mark.tier(3)
 def test_an_open_cluster_is_closed_and_its_secret_is_replaced(operator):
     close_cluster(operator)
     operator.finish_writers()

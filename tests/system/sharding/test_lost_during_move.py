@@ -51,6 +51,7 @@ def check_tools(asked, lost):
     assert shard["can_lose"] < 0 and set(shard["must_return"]) >= set(names), shard
 
 
+@pytest.mark.tier(3)
 def test_the_tools_name_leaving_voters_that_must_return(new_cluster):
     cluster = new_cluster(6, ["--shards", "2"])
     (asked, restarted, target), (survivor, *lost) = (

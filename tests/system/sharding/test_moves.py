@@ -102,6 +102,7 @@ def wait_settled(cluster):
     wait_for(is_settled, 60, "the tablets to move")
 
 
+@pytest.mark.tier(3)
 def test_a_plan_that_does_not_fit_is_refused_and_a_removal_avoids_a_full_node():
     with filled_cluster(6) as (cluster, images):
         leave(cluster, images, cluster.nodes, 137 * MIB)
@@ -131,6 +132,7 @@ def test_a_plan_that_does_not_fit_is_refused_and_a_removal_avoids_a_full_node():
         assert len(groups_of(full)) == 13
 
 
+@pytest.mark.tier(3)
 def test_nodes_without_a_free_block_admit_new_nodes_and_give_them_tablets():
     with filled_cluster(4) as (cluster, images):
         old = list(cluster.nodes)
@@ -194,6 +196,7 @@ def slow_disk(node, leader):
         set_delay(0)
 
 
+@pytest.mark.tier(3)
 def test_a_blocked_move_names_its_target_and_can_be_undone():
     """The target becomes full during a removal and during a reshard, and then dies."""
     with filled_cluster(6) as (cluster, images):

@@ -220,6 +220,7 @@ def replace_dead(store, dialect):
     return took
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("dialect", DIALECTS)
 def test_keys_stay_readable_and_balanced_while_shards_change(network, dialect):
     variables = {**DIALECTS[dialect], "SHARD_COUNT": "2"}
@@ -289,6 +290,7 @@ def remove(store, node, partitions_count):
     return took
 
 
+@pytest.mark.tier(3)
 def test_partitions_keep_all_keys_while_nodes_are_added_and_removed(network):
     """Grows a /kvs cluster from four nodes to seven and back, and checks the partitions after each
     step."""

@@ -217,6 +217,7 @@ def lose_node(cluster, wait_progress):
     check_spread(cluster, view)
 
 
+@pytest.mark.tier(3)
 def test_a_lost_zone_is_awaited_and_a_lost_node_is_replaced(new_cluster, settings):
     options = ["--shards", str(settings.shards), "--replace-after", f"{settings.replace_after}s"]
     cluster = new_cluster(3 * settings.shards, options, start=False)

@@ -39,6 +39,7 @@ def expect_error(response, status, text):
     assert response.status == status and text in response.body.decode(), response
 
 
+@pytest.mark.tier(3)
 @pytest.mark.timing("default")
 def test_two_nodes_of_a_shard_are_turned_off_right_after_their_removal(new_cluster):
     cluster = new_cluster(6, ["--shards", "2"])

@@ -213,6 +213,8 @@ def gets(table, query="", restart=True):
         table.each(lambda node, key: table.get(node, key, query), table.sample())
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("plain-local")
 @pytest.mark.parametrize("query", ["", "?consistency=local"], ids=["linearizable", "local"])
 def test_gets_read_few_pages(table, query):
     gets(table, query)
@@ -238,6 +240,8 @@ def test_large_values_are_prefetched(table):
         )
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("plain-session")
 @pytest.mark.parametrize("kind", ["session", "keyed"])
 def test_puts_are_prefetched(table, kind):
     """Half of the puts insert new keys between existing keys."""
@@ -351,11 +355,14 @@ def scan(table, reverse=False, prefix="row/", restart=True):
             assert row == expected
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("plain-forward")
 @pytest.mark.parametrize("reverse", [False, True], ids=["forward", "reverse"])
 def test_a_scan_is_prefetched(table, reverse):
     scan(table, reverse)
 
 
+@pytest.mark.tier(3)
 def test_long_keys_are_prefetched(table):
     """Tests keys that a table stores in segments. Half of them differ in the first segment, and
     half in the last."""
@@ -381,6 +388,7 @@ def test_long_keys_are_prefetched(table):
         table.each(put, keys)
 
 
+@pytest.mark.tier(3)
 def test_expiring_keys_are_prefetched(table):
     def deadlines():
         return sum(g["deadlines"] for g in table.groups())
@@ -444,6 +452,7 @@ def test_prefetching_resumes_after_idling(table):
     )
 
 
+@pytest.mark.tier(3)
 def test_lasting_versions_are_prefetched(table):
     """The rule is removed at the end, because other tests share the table."""
     node, prefix = table.nodes[0], quote("row/{2")

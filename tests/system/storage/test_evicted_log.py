@@ -28,6 +28,7 @@ def evict_log(node):
     evict(path)
 
 
+@pytest.mark.tier(3)
 def test_commits_of_tablets_read_few_pages(new_cluster):
     cluster = new_cluster(1, ("--shards", "1", "--log-retain", "12MiB"))
     [node] = cluster.nodes

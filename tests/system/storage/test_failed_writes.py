@@ -134,6 +134,7 @@ def has_failed(kinds, pattern):
     return any(re.match(pattern, kind) for kind in os.listdir(kinds))
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("is_late", [False, True], ids=["refused", "late"])
 def test_a_single_node_survives_each_failure(settings, is_late):
     with FailingCluster(1, ["--election-timeout", "300ms"]) as cluster:

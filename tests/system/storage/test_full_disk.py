@@ -134,6 +134,7 @@ def variants():
         yield pytest.param(name, kind == "shards", id=f"{name}-{kind}", marks=tier)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("name, shards", list(variants()))
 def test_deletions_return_the_space(settings, name, shards):
     case = CASES[name]

@@ -146,6 +146,7 @@ def test_a_large_backup_succeeds_beside_gets(tmp_path):
         assert not aborted(members[0])
 
 
+@pytest.mark.tier(3)
 def test_jobs_succeed_after_many_retentions_of_the_log(tmp_path):
     keys = 15_000
     with aged_cluster(tmp_path, 1, keys, "--log-retain", "1MiB") as (cluster, members, joiner):
@@ -163,6 +164,7 @@ def test_jobs_succeed_after_many_retentions_of_the_log(tmp_path):
         cluster.wait_equal(60)
 
 
+@pytest.mark.tier(3)
 def test_jobs_end_cleanly_with_little_free_space(tmp_path):
     keys, free_bytes = 15_000, 260 * MIB  # too little for temporary files
     with aged_cluster(tmp_path, 1, keys, "--log-retain", "1MiB") as (cluster, [node], joiner):

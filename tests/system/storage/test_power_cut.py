@@ -448,6 +448,8 @@ def summary(results):
     )
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("first")
 @pytest.mark.parametrize("series", range(len(SERIES)), ids=SERIES)
 def test_random_cuts_lose_no_write(settings, seed, series):
     def run_number(number, cuts):
@@ -468,6 +470,8 @@ def test_random_cuts_lose_no_write(settings, seed, series):
 # ---- checking that the test detects missing flushes ----
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("table")
 @pytest.mark.parametrize("number", [40, 41], ids=["table", "log"])
 def test_a_missing_flush_is_detected(seed, number):
     """Disables one kind of flush, and cuts the power of all nodes until the test detects the

@@ -485,6 +485,7 @@ def test_a_defrag_under_load_shrinks_the_tables(seed, chance):
         assert lines.count(" after.") == 2 and "failed: the node does not respond" in lines, lines
 
 
+@pytest.mark.tier(3)
 def test_nodes_rewrite_tables_that_are_mostly_free_pages(new_cluster, seed):
     cluster = new_cluster(3, ["--defrag-after", "1s"])
     rows = {f"cold/{n}": "x" for n in range(10)}

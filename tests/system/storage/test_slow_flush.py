@@ -68,7 +68,8 @@ class Filler(Caller):
             self.done += response.status in (200, 201)
 
 
-@pytest.mark.parametrize("role", ["follower", pytest.param("leader", marks=pytest.mark.tier(3))])
+@pytest.mark.tier(3)
+@pytest.mark.parametrize("role", ["follower", "leader"])
 def test_memory_stays_bounded_and_the_node_catches_up(new_cluster, request, settings, role):
     seconds = settings.seconds
     cluster = new_cluster(3, FIXED_HEAP, start=False)

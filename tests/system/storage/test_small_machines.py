@@ -50,6 +50,8 @@ def bench(nodes, *options):
 # ---- nodes with a limited address space ----
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("defaults")
 @pytest.mark.parametrize(
     "count, options",
     [(1, []), (1, ["--map-size", "64MiB"]), (2, ["--replicas", "3"])],
@@ -116,6 +118,7 @@ def unfinished_requests(node, count):
     wait_for(node.ready, 30, "the node to serve again", node)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.usefixtures("many_files")
 @pytest.mark.parametrize(
     "limit, options",

@@ -100,6 +100,7 @@ def test_the_largest_map_size_works(new_cluster):
     assert node.put("k", "v").status == 201
 
 
+@pytest.mark.tier(3)
 def test_full_maps_allow_reads_and_deletions(new_cluster):
     """This also holds after all nodes were killed, and the deletions free space."""
     cluster = new_cluster(3, options=["--map-size", "64MiB"])
@@ -143,6 +144,7 @@ def wait_flushes(cluster):
     )
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("loop")
 def test_deletions_make_the_space_in_tables_reusable():
     """A defrag is refused while the live data does not fit, and returns the space afterwards."""
@@ -201,6 +203,7 @@ def test_deletions_make_the_space_in_tables_reusable():
         )
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("loop")
 def test_a_repair_waits_for_space_with_a_bounded_log():
     """Clients keep writing. The status names the missing space, and the repair needs the table's

@@ -121,6 +121,7 @@ def has_seen_damage(node):
     return any(f"event={event} " in node.process.log_text() for event in DAMAGE_EVENTS)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("loop")
 def test_the_start_after_a_failed_gap_repairs_the_disk_from_the_cache(seed):
     """One node sees its write fail, and another is killed before it can."""
@@ -144,6 +145,7 @@ def test_the_start_after_a_failed_gap_repairs_the_disk_from_the_cache(seed):
         check_rows(failed, rows)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("loop")
 def test_the_peers_repair_a_table_whose_gaps_a_power_cut_has_garbled(seed):
     with cluster_on_disks(3) as (cluster, rows):
@@ -166,6 +168,7 @@ def test_the_peers_repair_a_table_whose_gaps_a_power_cut_has_garbled(seed):
         check_rows(node, rows)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("loop")
 @pytest.mark.parametrize("options", [[], ["--shards", "1"]], ids=["plain", "shards"])
 def test_jobs_and_power_cuts_during_sweeps_lose_nothing(settings, seed, options):
@@ -194,6 +197,7 @@ def test_jobs_and_power_cuts_during_sweeps_lose_nothing(settings, seed, options)
         expect(0, "", cluster.nodes, "verify", path)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("loop")
 def test_a_single_node_sweeps_but_fills_no_gap():
     with cluster_on_disks(1) as (cluster, _), flood(cluster):
