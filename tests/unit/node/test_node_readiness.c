@@ -91,7 +91,8 @@ Test(node_readiness, a_follower_that_needs_a_snapshot_is_not_caught_up)
     follower->holds_snapshots = true;
     site_start(follower);
     cr_assert_not(cluster_run(cluster, 3 * CLUSTER_S, is_ready, follower));
-    cr_assert_str_eq(readiness_of(follower).reason, "group 1: catching up with the leader");
+    struct node_readiness readiness = readiness_of(follower);
+    cr_assert_str_eq(readiness.reason, "group 1: catching up with the leader");
     cr_assert_eq(node_age_ms(follower->node, NODE_DATA_GROUP), UINT64_MAX);
     site_status(follower, &status);
     cr_assert_eq(status.raft.leader_commit, site_applied(leader));
@@ -166,7 +167,8 @@ Test(node_readiness, a_node_that_stops_is_not_ready)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     struct site *site = &cluster->sites[cluster_form(cluster)];
     node_hand_over(site->node);
-    cr_assert_str_eq(readiness_of(site).reason, "stopping");
+    struct node_readiness readiness = readiness_of(site);
+    cr_assert_str_eq(readiness.reason, "stopping");
     cluster_destroy(cluster);
 }
 

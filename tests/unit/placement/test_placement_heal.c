@@ -221,7 +221,7 @@ static bool apply_step(void)
                 continue;
             /* An idle member of a large shard may be the stand-in of a member that returns. */
             raft_id store = store_id_raft(&member->member.store_id);
-            bool has_returner = (after & ~before[group] & world.returners) != 0;
+            bool has_returner = (after & ~(uint32_t)before[group] & world.returners) != 0;
             if (has_returner && placement_replica(&world.placement, group, store)->joined != 0)
                 continue;
             CHECK(member->is_demoted || member->shard != world.placement.tablets[group - 1].shard);
