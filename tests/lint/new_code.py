@@ -96,26 +96,31 @@ def check_list() -> int:
     return int(bool(added or gone))
 
 
-def unchanged_files() -> set[str]:
-    """Returns the files that are as in the previous release. Without that commit, there are none."""
+def changed_files() -> set[str] | None:
+    """Returns the files that have changed since the previous release, apart from the changes that a
+    script has made. Returns None if the sources lack that history."""
     sys.path.insert(0, str(ROOT / "tests/system"))
     from lib.old_version import PREVIOUS_RELEASE
 
     if not (ROOT / ".git").exists() or shutil.which("git") is None:
-        return set()
-    released = output_of("git", "-C", ROOT, "ls-tree", "-r", "--name-only", PREVIOUS_RELEASE)
-    changed = output_of("git", "-C", ROOT, "diff", "--name-only", PREVIOUS_RELEASE, "--")
-    if released.returncode != 0 or changed.returncode != 0:
-        return set()
-    return set(released.stdout.splitlines()) - set(changed.stdout.splitlines())
+        return None
+    git = "git", "-C", ROOT
+    log = output_of(*git, "log", "--format=%x00%H", "--name-only", f"{PREVIOUS_RELEASE}..")
+    if log.returncode != 0:
+        return None
+    scripted = parse_list((ROOT / ".git-blame-ignore-revs").read_text())
+    commits = [text.split() for text in log.stdout.split("\0")[1:]]
+    names = {name for commit, *names in commits if commit not in scripted for name in names}
+    status = output_of(*git, "status", "--porcelain", "--untracked-files=all")
+    return names | set(status.stdout.split())
 
 
 def check_c() -> int:
     """Runs in the build directory, to which the compiler's options are relative."""
     older = parse_list((ROOT / LIST).read_text())
     names = {*new_files(".c", ".h"), *(name for name in older if re.fullmatch(r"src/.*\.c", name))}
-    if os.environ.get("FILES") != "all":
-        names -= unchanged_files()
+    if os.environ.get("FILES") != "all" and (changed := changed_files()) is not None:
+        names &= changed
     analyzer = "--checks=-*," + ",".join(f"clang-analyzer-{name}" for name in ANALYZER_CHECKS)
     # The default of 225,000 explored states for each function would take too long for all files.
     limit = "-Xclang", "-analyzer-config", "-Xclang", "max-nodes=10000"

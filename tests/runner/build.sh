@@ -30,12 +30,15 @@ build_with_sanitizers() { # directory sanitizers configure-option...
 case $1 in
 optimized) # Only make gets -Werror, because configure would keep it for later builds.
     CFLAGS="-g1 -O2" MAKEFLAGS=${WERROR:+'CFLAGS=-g1\ -O2\ -Werror'} compile build scripts/build build ;;
-asan)
+asan) # The code without inner loops runs for less time than optimizing it would take.
+    mkdir -p build-asan
+    printf '%s\n' 'include Makefile' "$(echo src/{client,http/{admin,compat,etcd,kv,overview,status},trilith,trilithd}/%.o): CFLAGS += -O0" \
+        >build-asan/GNUmakefile
     TARGETS='system-test-needs trilith-random' build_with_sanitizers build-asan address,undefined --enable-verify ;;
 tsan)
     TARGETS='system-test-needs tests/unit/test_view_threads' build_with_sanitizers build-tsan thread ;;
 unit) # Optimizing the unit tests takes longer than running them. The code that they test was built before.
-    command=(make -s -k -j"$(nproc)" -C "$2" CFLAGS="-g1 -O0 $WERROR" check TESTS=)
+    command=(make -s -k -j"$(nproc)" -C "$2" CFLAGS="-g1 -O0 $WERROR" unit-tests)
     if [[ $2 == build ]]; then compile build "${command[@]}"; else "${command[@]}"; fi ;;
 *) echo "usage: build.sh optimized | asan | tsan | unit DIRECTORY" >&2 && exit 2 ;;
 esac

@@ -20,9 +20,6 @@ UNIT_TESTS = re.findall(r"(?m)^tests_unit_test_(\w+)_SOURCES =", MAKEFILES)
 # The unit tests of the node that run many nodes or tablets, as a pattern for Criterion.
 HEAVY_TESTS = "node_@(archives|demote|drain|locks|pace|readiness|replace|replicas|shards)/*"
 BASIC_FILES = "basic basic_commands basic_failures basic_start"
-ASAN_FILES = (
-    f"{BASIC_FILES} command_line crash_points etcd_users exits faults security_hostile shell"
-)
 # The checksums of the scripts with which the static archive has last passed its tests.
 ARCHIVE_SUMS = "tests/runner/archive.sha256"
 
@@ -72,9 +69,15 @@ def unit_test(prefix, directory, name):
     return Step(f"{prefix}-{name}", command, HALF, (f"build-{prefix}",))
 
 
-def asan_system(name, options, share=WHOLE):
+def asan_system(name, files, options):
     """Returns a step that runs system tests with the programs of the build for AddressSanitizer."""
-    return Step(name, "builddir=build-asan " + pytest(ASAN_FILES, options), share, ("build-asan",))
+    command = "builddir=build-asan " + pytest(files, f"-n auto {options}")
+    return Step(name, command, after=("build-asan",))
+
+
+def asan_random(name, first, count):
+    command = f"cd build-asan; ./trilith-random --seed {first} --seeds {count}"
+    return Step(name, command, IDLE, ("build-asan",))
 
 
 def have_archive_scripts_changed():
@@ -182,8 +185,12 @@ SECOND = [
         after=("build-pytest", "build-old"),
     ),
     Step("alone", f"{PYTEST} --tier 2 -m alone"),
-    asan_system("asan-system", "--tier 1,2,4 -n auto"),
-    Step("cost", if_installed("valgrind") + "make -s -C build bench/lockstep; bench/cost.py"),
+    asan_system(
+        "asan-system",
+        f"{BASIC_FILES} crash_points exits faults security_hostile shell",
+        "--tier 1,2,4 -k 'not TestWithShards and not membership_changes'",
+    ),
+    Step("cost", if_installed("valgrind") + "make -s -C build bench/lockstep; bench/cost.py", HALF),
     Step(
         "make-check",
         "SYSTEM_TESTS=manual make -s -C build check "
@@ -197,13 +204,8 @@ SECOND = [
     simulator("sim-tablets", transactions=2, contention=2, zones=1, lasting=2, exchange=1),
     simulator("sim-group", watches=8, expiry=8, restarts=8, learners=3, keys=2),
     simulator("sim-versions", versions=8),
-    Step("random-versions", "cd build; ./trilith-random --versions --seed 1 --seeds 24", IDLE),
-    Step(
-        "asan-random",
-        "cd build-asan; ./trilith-random --seed 1001 --seeds 12",
-        IDLE,
-        ("build-asan",),
-    ),
+    Step("random-versions", "cd build; ./trilith-random --versions --seed 1 --seeds 8", IDLE),
+    asan_random("asan-random", 1001, 3),
     Step("old-pages", "cd build; ./trilith-random --queue --seed 2 --old-pages 32768", IDLE),
     Step("model", "tests/model/check.py", IDLE),
     Step("patches", "tests/planted/run.py --check", IDLE),
@@ -244,7 +246,8 @@ LONG = [
         if_installed("clang-tidy-22") + "make -s -C build clang-tidy FILES=all",
         IDLE,
     ),
-    Step("random-counters", "cd build; ./trilith-random --versions --seed 15 --seeds 200", IDLE),
+    asan_random("asan-more-random", 1004, 9),
+    Step("random-counters", "cd build; ./trilith-random --versions --seed 9 --seeds 206", IDLE),
     Step(
         "sim-coverage",
         "tests/sim/coverage.py . build/sim-coverage.build "
@@ -303,7 +306,11 @@ LONG = [
     Step("volume-restart", pytest("volumes", "--tier 4 -k 'restart and plain'", minutes=3)),
     *ASAN_UNIT,
     unit_test("asan-unit", "build-asan", "heavy"),
-    asan_system("asan-long", "--tier 3 -k 'not a_thousand_right_logins'", QUARTER),
+    asan_system(
+        "asan-long",
+        "command_line crash_points etcd_users security_hostile",
+        "--tier all -k 'not a_thousand_right_logins'",
+    ),
     Step("tsan-unit", "cd build-tsan; tests/unit/test_view_threads", HALF, ("build-tsan",)),
     Step("tsan-system", "builddir=build-tsan " + pytest(BASIC_FILES), HALF, ("build-tsan",)),
     healing("healing-4", "HEAL_EVENTS=4"),

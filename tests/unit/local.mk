@@ -1,6 +1,9 @@
 # The unit tests of each layer.
 include tests/lib/local.mk
 
+unit-tests: $(check_PROGRAMS)
+.PHONY: unit-tests
+
 if HAVE_CRITERION
 
 # ---- base ----

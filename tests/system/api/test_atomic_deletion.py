@@ -28,6 +28,7 @@ def delete(node, query):
     return node.request("DELETE", f"/v1/kv?{query}", timeout=60)
 
 
+@pytest.mark.tier(3)
 def test_the_largest_number_of_keys_is_deleted_in_one_revision(cluster):
     leader, follower = cluster.leader(), cluster.followers()[0]
     fill(leader, KEYS_MAX)
@@ -73,6 +74,7 @@ def test_few_keys_of_an_atomic_deletion_may_have_versions(new_cluster, keys):
     assert delete(node, "all=1").json() == {"deleted": keys + 1, "atomic": keys <= 1024}
 
 
+@pytest.mark.tier(3)
 def test_a_larger_deletion_takes_steps_where_that_is_allowed(new_cluster):
     [node] = new_cluster(1, ["--allow-stepwise-deletes"]).nodes
     fill(node, KEYS_MAX + 1)

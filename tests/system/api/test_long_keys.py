@@ -156,11 +156,13 @@ def check_api(cluster, *restore_options):
     assert scan_in_pages(cluster.nodes[0], "&at=" + quote(position)) == KEYS
 
 
+@pytest.mark.tier(3)
 def test_the_api_and_backups_without_shards(cluster):
     """This test scans all keys, so it precedes the other tests that write to the cluster."""
     check_api(cluster, "--shards", "1")
 
 
+@pytest.mark.tier(3)
 def test_the_api_and_backups_with_shards(new_cluster):
     cluster = new_cluster(4, ["--shards", "2"])
     cluster.wait_preferred_leaders()

@@ -167,6 +167,7 @@ def terms(cluster):
     return [cluster.data_group(node)["term"] for node in cluster.nodes]
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("load", [txn, put, get, mixed])
 def test_turns_stay_short_under_load(cluster, settings, load, pytestconfig):
     name, leader = load.__name__, cluster.leader()

@@ -164,6 +164,7 @@ def test_the_benchmark_makes_transfers(cluster, mode):
 # ---- a transaction whose coordinating Raft group has no quorum ----
 
 
+@pytest.mark.tier(3)
 def test_a_home_without_a_quorum_keeps_only_its_keys_locked(cluster):
     cluster.wait_preferred_leaders()
     (key, participant), (home_key, home) = keys_on_two_nodes(cluster)

@@ -245,6 +245,7 @@ def test_versions_outlast_other_traffic_a_crash_and_a_lost_disk(new_cluster, opt
     assert {group["table"] for group in data_groups(last).values()} == {"ok"}
 
 
+@pytest.mark.tier(3)
 def test_a_node_without_a_replica_reads_the_versions(new_cluster):
     cluster = new_cluster(4, ["--shards", "2"])
     content = fill(cluster.nodes[0])

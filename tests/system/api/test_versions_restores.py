@@ -6,6 +6,8 @@ import random
 import time
 from urllib.parse import quote
 
+import pytest
+
 from lib.cluster import run_trilith, wait_for
 from lib.damage import trilith
 from lib.secured import expect
@@ -114,6 +116,7 @@ def compare_state(node, history, time_ms, counts):
     return True
 
 
+@pytest.mark.tier(3)
 def test_versions_and_past_states_follow_the_model_through_restores(new_cluster, tmp_path, seed):
     choices, history = random.Random(seed), History()
     [node] = new_cluster(1, SINGLE).nodes

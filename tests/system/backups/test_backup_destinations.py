@@ -60,6 +60,7 @@ def restored_value(site, *words, **settings):
     return rows_of_export(site.trilith("export", "-", "-", input=backup))["stone"]
 
 
+@pytest.mark.tier(3)
 def test_a_lower_retention_frees_a_full_destination(site):
     """Checks that a lower retention frees the space for the next backup."""
     oldest, _ = site.back_up(), site.back_up()
@@ -72,6 +73,7 @@ def test_a_lower_retention_frees_a_full_destination(site):
     assert site.files() == with_manifests(new)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("is_remote", [False, True], ids=["directory", "remote"])
 def test_locked_files_do_not_stop_a_backup(site, is_remote):
     """Checks that files that cannot be deleted stop neither the backup nor the deletion of other

@@ -130,6 +130,7 @@ def test_a_writable_configuration_is_used_as_it_is(site):
     assert "copy_links = true" in site.config.read_text()
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("verb", ["rcat", "copy"])
 def test_a_slow_hash_of_rclone_is_not_a_stall(site, verb):
     """The fault stands for the hash of a large file, which follows the transfer."""

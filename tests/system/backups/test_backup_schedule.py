@@ -123,6 +123,7 @@ def test_only_one_of_several_runs_stores_a_backup(site):
     expect_alert(site.node.metrics(), False)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("is_remote", [False, True], ids=["directory", "remote"])
 def test_the_retention_keeps_hours_days_and_weeks(site, is_remote):
     """Checks which backups the retention rules keep. The new backup counts as the latest hour, day

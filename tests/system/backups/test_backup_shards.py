@@ -187,6 +187,7 @@ def find_shards(cluster):
     ]
 
 
+@pytest.mark.tier(3)
 def test_a_backup_may_omit_a_shard_without_quorum(new_cluster):
     """Tests `backup --allow-missing` while a shard has no quorum, and the restore of that file."""
     old = new_cluster(6, ["--shards", "2"])

@@ -173,6 +173,7 @@ def check_backup(machine):
     assert "is intact" in output, output
 
 
+@pytest.mark.tier(3)
 def test_a_survivor_serves_again_and_new_machines_join_it():
     with new_site(3) as site:
         cluster, login = site.cluster, json.dumps({"name": "ada", "password": "granite"})
@@ -294,6 +295,7 @@ def test_the_kept_files_suffice_for_a_restore():
         assert "Saved 1 key" in machine.run_on_volume("trilith backup --dir old-*/log/.. file")
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize(
     "steps",
     [

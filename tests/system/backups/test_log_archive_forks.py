@@ -41,6 +41,7 @@ def copy_disk(site):
     return swap
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("writes_count", [0, 50], ids=["shorter", "longer"])
 def test_a_copy_behind_the_end_of_the_archive_begins_a_timeline(site, writes_count):
     """Checks that the archiver notices a different log, whether that is shorter or longer than the
@@ -62,6 +63,7 @@ def test_a_copy_behind_the_end_of_the_archive_begins_a_timeline(site, writes_cou
     assert [site.restored("--timeline", number)[0] for number in "12"] == [production, site.rows()]
 
 
+@pytest.mark.tier(3)
 def test_two_archivers_continue_the_same_segment(site):
     """The copy is exactly at the end of the archive. The original's archiver is suspended during
     the drill, so that it continues as if it had been running beside the copy."""

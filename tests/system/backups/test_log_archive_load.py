@@ -83,6 +83,7 @@ def check_no_gap(site):
     assert "archive_limit_reached" not in logs_of(site)
 
 
+@pytest.mark.tier(3)
 def test_an_import_during_a_takeover_and_a_restart():
     with new_site(1, *SHORT_LOG) as site:
         begin(site).stop()

@@ -57,6 +57,7 @@ def test_two_archivers_may_overlap(site):
     assert not site.listed("Gap")
 
 
+@pytest.mark.tier(3)
 def test_the_archiver_resumes_after_failed_uploads(site):
     """Checks that the archiver resumes after failed uploads, whose incomplete files it may not
     delete, and that no other moment is restored for a time within the outage."""
@@ -94,6 +95,7 @@ def test_a_standby_takes_over_from_a_hanging_upload(site):
     assert not site.listed("Gap")
 
 
+@pytest.mark.tier(3)
 def test_a_failed_read_in_a_takeover_causes_no_gap(site):
     """Each listing and each read of a stored manifest fails once."""
     backup = site.back_up()

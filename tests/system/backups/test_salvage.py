@@ -548,6 +548,7 @@ def test_replay_of_random_requests_loses_only_their_keys(source, settings, seed)
         assert source.salvage(TABLE, flip_value(key), is_early=True).skipped <= set(RANDOM_KEYS)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("pattern", [TABLE, LOG], ids=["table", "log"])
 def test_no_damaged_page_causes_a_wrong_row(source, settings, seed, pattern):
     """Tests `backup --salvage` after a page of the table or log is zeroed, overwritten with

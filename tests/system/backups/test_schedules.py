@@ -165,6 +165,7 @@ def check_forget(node):
     schedule(node, "forget", FAR)
 
 
+@pytest.mark.tier(3)
 def test_each_schedule_has_its_own_claim_record_and_alert(node):
     """Follows the same schedules from their first claims until they are forgotten."""
     check_claims(node)

@@ -22,6 +22,7 @@ DISTANT = [
 ]
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("round_trip", [0, pytest.param(40, marks=DISTANT)], ids="{}ms".format)
 def test_loads_keep_their_rate_and_count_waiting_time(round_trip):
     command = [sys.executable, f"{ROOT}/bench/compare.py", "--round-trip", str(round_trip)]

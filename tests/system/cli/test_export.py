@@ -202,6 +202,7 @@ def test_export_writes_one_private_file_with_all_keys(cluster):
     print(f"export: {KEYS} keys, {os.path.getsize(path) >> 20} MiB")
 
 
+@pytest.mark.tier(3)
 def test_second_import_completes_a_killed_one(sharded):
     done = sharded.imported
     assert done == counts(KEYS, created=done["created"], equal=done["equal"])
@@ -217,6 +218,7 @@ def test_repeated_import_writes_nothing(cluster, sharded):
     assert sharded.nodes[-1].get("row/00000").revision == revision
 
 
+@pytest.mark.tier(3)
 def test_round_trip_through_shards_gives_the_same_file(cluster, sharded, new_cluster):
     _, lines = cluster.original
     path, sharded_lines = export(sharded, "back")

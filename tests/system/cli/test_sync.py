@@ -306,6 +306,7 @@ def test_large_change_needs_steps(keys, tmp_path):
     assert keys.values() == files
 
 
+@pytest.mark.tier(3)
 def test_largest_values_are_written_or_refused_by_name(keys, tmp_path):
     write_tree(tmp_path, {"a": "1", "big": bytes(MIB)})
     if keys.is_sharded:

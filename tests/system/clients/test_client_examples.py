@@ -356,6 +356,7 @@ class LossyProxy:
             )
 
 
+@pytest.mark.tier(3)
 def test_increments_count_once_although_responses_are_lost(command, cluster, settings, seed):
     """Checks that each increment takes effect once and returns its own value, although one response
     in twenty is lost."""

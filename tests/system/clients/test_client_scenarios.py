@@ -310,6 +310,7 @@ def empty(scene):
     scene.node.empty()
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize(
     "replace, options, count",
     [(recover, [], 3), (empty, ["--shards", "1"], 1)],

@@ -219,6 +219,7 @@ def test_bench_outlasts_a_failed_follower(cluster: Cluster, fault: Fault) -> Non
     at_most(f"bench: {fault.__name__}: p99 of gets", result["p99_us"] / 1000, 240, " ms")
 
 
+@pytest.mark.tier(3)
 def test_bench_avoids_a_frozen_follower(cluster: Cluster) -> None:
     with reading_bench(cluster, FROZEN_S + 1) as bench:
         check_avoided_when_frozen(cluster.nodes[-1])

@@ -84,6 +84,7 @@ def test_a_list_and_watches_outlast_3000_updates_and_a_rolling_restart():
         assert first.metrics()['trilith_history_seconds{group="1"}'] >= 2
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("reader", ["watch", "range_stream"])
 def test_a_client_that_pauses_keeps_its_history_without_compact(reader):
     versions = range(1, 21)

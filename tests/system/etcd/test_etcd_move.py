@@ -427,6 +427,7 @@ def test_the_listed_commands_create_the_users_and_roles(new_cluster):
         assert refused_in(after["roles"][-1]["permissions"], "key") == ["key/0128"]
 
 
+@pytest.mark.tier(3)
 def test_a_backup_shrinks_its_pages_for_large_values(new_cluster):
     cluster = new_cluster(1, start=False)
     with running_etcd(cluster) as etcd, EtcdGateway(etcd) as old:

@@ -270,6 +270,7 @@ def test_a_login_needs_no_quorum_and_no_file_has_the_password(new_cluster):
             assert b"a-rare-password" not in file.read(64 << 20)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("etcdctl")
 @pytest.mark.timing("default")
 def test_a_node_with_outdated_users_refuses_no_client_for_good(new_cluster):

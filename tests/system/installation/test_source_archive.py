@@ -9,7 +9,7 @@ import pytest
 
 from lib.cluster import BUILD, ROOT
 
-NOT_DISTRIBUTED = (".ci/", ".github/")
+NOT_DISTRIBUTED = (".ci/", ".git-blame-ignore-revs", ".github/")
 
 
 def make(*arguments):

@@ -458,6 +458,7 @@ def check_limited_token(browser, node):
     assert not browser.text("#logs") and browser.run("return sessionStorage.length") == 0
 
 
+@pytest.mark.tier(3)
 def test_a_secured_cluster_shows_only_what_the_token_permits(browser, new_cluster):
     """Tests the dashboard of a secured cluster. Hostile pages are opened in the tab in which the
     operator has signed in."""

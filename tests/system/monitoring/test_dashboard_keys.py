@@ -164,6 +164,7 @@ def test_a_missing_key_inherits_nothing_from_the_previous_key(browser, node):
     assert node.get("copied").body == b"{}" and "Trilith-TTL" not in node.get("copied").headers
 
 
+@pytest.mark.tier(3)
 def test_a_forbidden_key_has_empty_fields_and_the_token_is_named(browser, new_cluster):
     node = new_cluster(3, NODE_OPTIONS, secured=True).nodes[0]
     assert node.put("shop/stone?ttl=600", "{}", JSON).status == 201
@@ -272,6 +273,7 @@ def test_the_url_keeps_the_folder_and_the_key(browser, node):
     wait_value(browser, "")
 
 
+@pytest.mark.tier(3)
 def test_similar_keys_look_different_and_can_be_typed(browser, node):
     names = ["a b", "a b ", " a b", "a  b", "a\u00a0b", "a\u200db", "ab", "a\nb", r"a\x0ab"]
     names += [r"a\x5cx0ab", "a\\b", "\u00e9", "e\u0301"]
@@ -385,6 +387,7 @@ def proxy(browser, node):
         yield server
 
 
+@pytest.mark.tier(3)
 def test_a_write_is_reported_even_if_the_read_after_it_fails(browser, node, proxy):
     methods = set()
     proxy.rule = lambda method: 503 if method != "PUT" and "PUT" in methods else methods.add(method)

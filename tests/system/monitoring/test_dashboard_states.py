@@ -122,6 +122,7 @@ def test_a_tablet_lists_its_own_elections(browser, new_cluster):
 # ---- failures and restarts ----
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGTERM], ids=["killed", "stopped"])
 def test_a_restart_causes_no_event_about_another_node(browser, new_cluster, ending):
     cluster = new_cluster(5, NODE_OPTIONS)
@@ -227,6 +228,7 @@ def test_the_map_has_no_replicas_on_a_replaced_node(browser, new_cluster):
 # ---- forming and leaving ----
 
 
+@pytest.mark.tier(3)
 def test_a_cluster_without_a_first_leader_is_forming(browser, new_cluster):
     """The long election timeout keeps the cluster in the state that otherwise lasts a moment, and
     the killed nodes stand for those that have not connected yet."""

@@ -494,6 +494,7 @@ def test_a_non_voter_does_not_count_as_a_voter(new_cluster):
     assert "Can lose 1 more node" in shown(via, "status")
 
 
+@pytest.mark.tier(3)
 def test_a_large_cluster_is_summarized(new_cluster):
     """Checks that a cluster of more than 16 nodes is summarised by zone and shard, also after the
     loss of a zone."""

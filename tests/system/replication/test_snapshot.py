@@ -80,6 +80,7 @@ def compact_past(cluster, away, rows):
     wait_for(is_compacted, 30, "the log to be deleted")
 
 
+@pytest.mark.tier(3)
 def test_a_follower_catches_up_under_load(cluster, settings):
     """Also compares the write rate during the transfer with the rates before and after it."""
     away, rows = cluster.followers()[0], settings.rows

@@ -380,6 +380,7 @@ def test_a_retry_spans_the_mark(old, new_cluster):
     assert [node.get(key).body for key in ("old", "mixed", "new")] == [b"[1]", b"[2]", b"[[3]]"]
 
 
+@pytest.mark.tier(3)
 def test_an_intent_spans_the_mark(old, new_cluster):
     """A part that was prepared before the mark is executed by the old rules."""
     options = ["--shards", "2", "--enable-fault-injection", "--election-timeout", "1s"]

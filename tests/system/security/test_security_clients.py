@@ -636,6 +636,8 @@ def test_the_certificate_of_a_node_is_accepted_for_its_names(tmp_path):
     check_node_certificates(tmp_path, certificate_client("trilith"))
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("trilith")
 @pytest.mark.parametrize("name", ["trilith", "trilith-bench"])
 def test_certificates_are_judged_as_by_other_clients(tmp_path, capfd, name):
     count = check_certificates(tmp_path, certificate_client(name))
@@ -831,6 +833,7 @@ def test_a_watch_adopts_new_credentials():
     check_rotation([program("trilith"), "watch", "--prefix", "services/"])
 
 
+@pytest.mark.tier(3)
 def test_a_benchmark_adopts_new_credentials():
     def wait_for_writes():
         def revision():

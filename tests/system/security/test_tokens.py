@@ -689,6 +689,7 @@ def test_a_rotated_token_is_valid_until_the_overlap_ends(new_cluster):
         check_nothing_leaks(first, [*texts, old, new, newest])
 
 
+@pytest.mark.tier(3)
 def test_a_new_node_gets_the_tokens_from_a_snapshot(new_cluster):
     cluster = new_cluster(1, options=["--log-retain", "0"], secured=True)
     first = cluster.nodes[0]
@@ -724,6 +725,7 @@ def test_a_new_node_gets_the_tokens_from_a_snapshot(new_cluster):
     stop(*cluster.nodes)
 
 
+@pytest.mark.tier(3)
 def test_a_node_stays_secured_after_damage_to_its_log(new_cluster):
     cluster = new_cluster(3, secured=True)
     set_aside.fill(cluster)

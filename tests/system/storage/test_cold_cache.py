@@ -261,6 +261,7 @@ def test_puts_are_prefetched(table, kind):
     table.each(table.get, keys)
 
 
+@pytest.mark.tier(3)
 def test_transactions_are_prefetched(table):
     """Tests transactions whose condition, get and put each touch a different uncached page."""
     tags = [
@@ -407,6 +408,7 @@ def test_expiring_keys_are_prefetched(table):
     table.each(table.get, keys)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("filled_table", ["plain"], indirect=True)
 def test_the_deletion_of_a_whole_range_is_prefetched(table):
     keys = [f"whole/{n:05}" for n in table.random.sample(range(WHOLE_KEYS), WHOLE_KEYS)]
@@ -420,6 +422,7 @@ def test_the_deletion_of_a_whole_range_is_prefetched(table):
     print(f"cold_cache: a whole range: terms {terms} -> {terms_of(table.nodes)}")
 
 
+@pytest.mark.tier(3)
 def test_a_range_deletion_is_prefetched(table):
     prefix = "row/{1"
     keys = [key for key in table.rows if key.startswith(prefix)]

@@ -100,6 +100,7 @@ def find_row(data, key):
 # ---- test cases ----
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("count", [3, 1], ids=["three_nodes", "one_node"])
 def test_a_scrub_rewrites_damaged_pages_from_the_cache(chance, count):
     """Damages a different row, a log entry and a meta page on each disk. A scrub repairs them

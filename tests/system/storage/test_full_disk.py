@@ -126,7 +126,7 @@ def restart(cluster):
 def variants():
     """Yields each case without and with shards. Each takes a minute, so most run on request."""
     tiers = {
-        ("few_keys", "plain"): pytest.mark.tier(2),
+        ("few_keys", "plain"): pytest.mark.tier(3),
         ("scattered", "shards"): pytest.mark.tier(3),
     }
     for name, kind in itertools.product(CASES, ("plain", "shards")):
@@ -134,7 +134,6 @@ def variants():
         yield pytest.param(name, kind == "shards", id=f"{name}-{kind}", marks=tier)
 
 
-@pytest.mark.tier(3)
 @pytest.mark.parametrize("name, shards", list(variants()))
 def test_deletions_return_the_space(settings, name, shards):
     case = CASES[name]

@@ -4,6 +4,8 @@ replay only unflushed entries."""
 import re
 import time
 
+import pytest
+
 from lib.bench import fill
 from lib.limits import at_most
 
@@ -12,6 +14,7 @@ class Settings:
     rows = 50_000  # the number of rows that are written before the restart
 
 
+@pytest.mark.tier(3)
 def test_all_rows_are_present_after_the_restart(cluster, settings):
     start = time.monotonic()
     fill(cluster.leader(), settings.rows)

@@ -217,6 +217,7 @@ def test_a_log_is_rebuilt_only_if_its_entries_were_flushed(new_cluster, options)
     assert "event=log_not_rebuilt" in node.log_text()
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("nodes_count", [1, 3], ids=["one_node", "three_nodes"])
 def test_an_overwritten_page_causes_no_crash_loop(new_cluster, settings, nodes_count):
     """Overwrites one page of the log at a time. A node of a cluster recovers; a single node may

@@ -503,6 +503,7 @@ def test_a_missing_flush_is_detected(seed, number):
 # ---- data that is only in the page cache ----
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("disk")
 @pytest.mark.parametrize("fault, size", [("lose", 4000), ("lose_record", 1)])
 @pytest.mark.parametrize("end", [KILLED, EXIT_STORAGE], ids=["killed", "returns"])

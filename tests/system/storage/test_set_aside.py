@@ -105,6 +105,7 @@ def test_damage_everywhere_forms_no_cluster(cluster):
         assert not any(node.ready() for node in cluster.nodes)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("moved", ["identity", "log"])
 def test_an_interrupted_move_is_finished(cluster, moved):
     fill(cluster)
