@@ -17,8 +17,11 @@ SYSTEM_FILES = {
 }
 MAKEFILES = "".join(path.read_text() for path in sorted(ROOT.glob("[st]*/*/local.mk")))
 UNIT_TESTS = re.findall(r"(?m)^tests_unit_test_(\w+)_SOURCES =", MAKEFILES)
-# The unit tests of the node that run many nodes or tablets, as a pattern for Criterion.
-HEAVY_TESTS = "node_@(archives|demote|drain|locks|pace|readiness|replace|replicas|shards)/*"
+# The unit tests of the node that run many nodes, tablets or rows, as a pattern for Criterion.
+HEAVY_TESTS = (
+    "node_@(archives|backup_checkpoint|demote|drain|history_demand|locks|member|old_watch|overload|"
+    "pace|readiness|recheck|replace|replicas|rest|shards|slow_flush|snapshot|tentative)/*"
+)
 BASIC_FILES = "basic basic_commands basic_failures basic_start"
 # The checksums of the scripts with which the static archive has last passed its tests.
 ARCHIVE_SUMS = "tests/runner/archive.sha256"
@@ -188,7 +191,7 @@ SECOND = [
     asan_system(
         "asan-system",
         f"{BASIC_FILES} crash_points exits faults security_hostile shell",
-        "--tier 1,2,4 -k 'not TestWithShards and not membership_changes'",
+        "--tier 1,2,4 -k 'not (TestWithShards or membership_changes or before_the_switch or rebuild_survives)'",
     ),
     Step("cost", if_installed("valgrind") + "make -s -C build bench/lockstep; bench/cost.py", HALF),
     Step(

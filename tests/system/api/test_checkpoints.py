@@ -135,6 +135,7 @@ def check_tablets(node, position, key):
     assert sorted(itertools.chain(*tablets)) == scan(node, f"at={position}")
 
 
+@pytest.mark.tier(3)
 def test_reads_and_watches_at_a_checkpoint(cluster, has_shards):
     """This test scans all keys, so it precedes the other tests that write to the cluster."""
     state = {}

@@ -312,6 +312,7 @@ def test_a_slow_node_accepts_only_the_causal_tokens_of_the_cluster(new_cluster, 
             assert response.json()["error"]["code"] == "causal_token_ahead"
 
 
+@pytest.mark.tier(3)
 def test_requests_take_effect_once_under_random_faults(settings):
     """The clocks jump by up to an hour or a day, while the leadership moves and nodes are killed.
     Clients append unique strings and repeat earlier requests at other nodes, within the 150 s for

@@ -95,6 +95,7 @@ def check_listings(session, state, **more):
         assert listing(session, **query) == rows, query
 
 
+@pytest.mark.tier(3)
 def test_random_listings_match_a_model(session, seed):
     random.seed(seed)
     past = {}

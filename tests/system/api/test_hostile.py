@@ -574,6 +574,7 @@ def node(cluster):
     return cluster.leader()
 
 
+@pytest.mark.tier(3)
 def test_unfinished_header_blocks_stay_within_the_client_memory(cluster, node):
     text = unfinished_block()
     with Memory(cluster) as memory, contextlib.ExitStack() as stack:
@@ -594,6 +595,7 @@ def test_unfinished_header_blocks_stay_within_the_client_memory(cluster, node):
     assert growth <= CLIENT_MEMORY and status == 200
 
 
+@pytest.mark.tier(3)
 def test_floods_of_frames_cause_no_long_turn_and_no_election(cluster, node, settings):
     with judging_turns("floods", cluster), outsiders(node, *floods_of(cluster)):
         time.sleep(settings.seconds)

@@ -220,6 +220,7 @@ def test_lists_keep_their_shorter_limit(node):
     assert node.request("POST", "/keys/" + "k" * 481, body, headers).status == 414
 
 
+@pytest.mark.tier(3)
 def test_commands_on_a_running_and_on_a_stopped_node(cluster, node):
     key = "c" * KEY_BYTES
     expect(0, "", [node], "lock", key, "--", "true")

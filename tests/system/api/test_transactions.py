@@ -327,6 +327,7 @@ def reshard(cluster, victim):
     yield
 
 
+@pytest.mark.tier(3)
 def test_a_bank_keeps_its_sums_under_faults(cluster, settings, seed):
     """Clients transfer among 1,000 accounts, and others rename items, while nodes are killed,
     paused and cut off, and the cluster is resharded. The sums are constant in read-only

@@ -489,6 +489,7 @@ class TestExpiry:
         assert node.request("DELETE", "/v1/kv?prefix=r/", headers=once).json()["deleted"] == 3000
         assert count(node, "r/") == 1
 
+    @pytest.mark.tier(3)
     def test_a_restore_keeps_ttls_and_leases_but_no_history(self, cluster, new_cluster):
         put_many(cluster, (f"deleted/{n}" for n in range(10)))
         write(cluster, "DELETE", "/v1/kv?prefix=deleted/")

@@ -158,7 +158,7 @@ def back_up_under_load(cluster, path, rows):
     return max(t.revision for t in tellers)
 
 
-@pytest.mark.tier(2)
+@pytest.mark.tier(3)
 def test_rows_move_between_cluster_shapes(settings):
     """Copies rows by backup and restore from three nodes to a sharded cluster, back to three nodes,
     and through a pipe to one node."""

@@ -88,6 +88,7 @@ def test_locked_files_do_not_stop_a_backup(site, is_remote):
     assert site.files() == with_manifests(new, locked) | {incomplete[1]}
 
 
+@pytest.mark.tier(3)
 def test_a_destination_may_refuse_listings_and_flushes(site):
     """Checks that a backup needs neither a listing nor a flush of the directory."""
     site.control_clock().stop()  # Backups of the same time must not replace each other.

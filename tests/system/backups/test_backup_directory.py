@@ -150,7 +150,7 @@ def check_stuck_reader(node, group):
     assert group in verify(path)["missing_groups"]
 
 
-@pytest.mark.tier(2)
+@pytest.mark.tier(3)
 def test_the_directories_of_several_shards_are_merged():
     with filled_cluster(6, 2000, "--shards", "2") as old:
         shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]

@@ -41,7 +41,7 @@ def expect_restoring(cluster, *words):
     wait_for(names_the_restore, 20, f"{words} to report the restore")
 
 
-@pytest.mark.tier(2)
+@pytest.mark.tier(3)
 def test_a_restore_resumes_after_the_client_and_nodes_die():
     with filled_cluster(1, 8000) as old, restore_target(3) as new:
         path = os.path.join(old.dir, "backup")

@@ -93,6 +93,7 @@ def tablets_saved_by(node):
     return log.count("event=backup_begin") - log.count("event=backup_begin group=0 ")
 
 
+@pytest.mark.tier(3)
 def test_a_backup_under_load_is_of_one_moment(new_cluster, settings):
     old = new_cluster(6, ["--shards", "2"])
     clients = [Teller(old, i, seed=1) for i in range(4)]

@@ -78,6 +78,7 @@ def test_an_uncommitted_tail_loses_against_a_later_term(new_cluster):
         assert values(new.nodes[0]) == values(others[0])
 
 
+@pytest.mark.tier(3)
 def test_a_survivor_of_another_history_is_refused():
     """Starts a copy of a disk for a drill. The copy gets the same term as the original. Its log is
     first shorter than the archive, and then longer."""
@@ -221,6 +222,7 @@ def test_a_survivor_serves_again_and_new_machines_join_it():
         assert values(lost[0]) == {**rows, "new": "1"}
 
 
+@pytest.mark.tier(3)
 def test_a_survivor_takes_the_files_of_another_node_and_of_the_archive():
     """Gives the survivor and the two files different ages, and makes the archive unreachable."""
     with new_site(3) as site:
@@ -432,6 +434,7 @@ def test_a_lost_shard_lists_the_torn_transfers(seed):
         check_transfers(listed, surviving_keys, bank, archive_end)
 
 
+@pytest.mark.tier(3)
 def test_data_of_one_moment_needs_no_option(seed):
     """Restores an archive that ends at a restore point, and two of three nodes that were killed
     during transactions."""

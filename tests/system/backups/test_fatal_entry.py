@@ -157,7 +157,6 @@ def test_the_data_survives_a_fatal_entry_in_group_0():
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("decide")
 @pytest.mark.parametrize(
     "step, count", [(PREPARE, 1), (DECIDE, 1), (FINISH, 3)], ids=["prepare", "decide", "finish"]
 )

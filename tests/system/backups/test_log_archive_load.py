@@ -172,6 +172,7 @@ def test_the_archiver_waits_for_the_only_replica_with_the_entries():
         check_no_gap(site)
 
 
+@pytest.mark.tier(3)
 def test_a_full_node_gives_up_the_entries_and_the_others_keep_them():
     with new_site(3, *SHORT_LOG, "--enable-fault-injection") as site:
         begin(site).stop()

@@ -38,6 +38,7 @@ def check_protected(site, names):
         assert content.count(b"\n") == 3 if is_manifest else content.startswith(b"age-"), name
 
 
+@pytest.mark.tier(3)
 def test_a_running_archiver_follows_its_settings_and_keys(site):
     """Each new key causes a backup, so that this key alone restores the newest state."""
     site.invent_backups(f"202001{day}T0000" for day in range(10, 20))
@@ -102,6 +103,7 @@ def test_nothing_is_stored_while_the_settings_are_defective(site):
     assert not site.listed("Gap")
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("name", ["BACKUP_RECIPIENTS", "BACKUP_SIGNING_KEY"])
 def test_a_machine_without_a_key_adds_no_file(site, name):
     configure(site, **create_keys(site))

@@ -83,6 +83,7 @@ def test_a_slow_clock_does_not_move_a_deletion_before_the_target(site, is_restar
     assert len(site.listed("Clock set back")) == 1
 
 
+@pytest.mark.tier(3)
 def test_a_clock_that_is_days_ahead_expires_nothing(site):
     clock, states = site.control_clock(), []
     site.back_up()

@@ -79,6 +79,7 @@ def test_the_archiver_resumes_after_failed_uploads(site):
     assert not site.listed("Gap") and not (site.dir / "refused").exists()
 
 
+@pytest.mark.tier(3)
 def test_a_standby_takes_over_from_a_hanging_upload(site):
     """The standby has also lost its directory for temporary files, as after a cleaning of /tmp."""
     hang = ("rclone", SEGMENT_UPLOAD, f"if [ -e down ]; then {WAIT}; fi; real")
@@ -128,6 +129,7 @@ def test_nothing_is_deleted_or_restored_after_a_failed_read(site):
     assert with_manifests(site.back_up(is_scheduled=True, **KEEP_NOTHING)) == site.files()
 
 
+@pytest.mark.tier(3)
 def test_restore_points_follow_the_wall_clock(site):
     """Sets the clock forward, so that log time lags by hours, and then back."""
     clock = site.control_clock()
@@ -146,6 +148,7 @@ def test_restore_points_follow_the_wall_clock(site):
     site.write("newest")
 
 
+@pytest.mark.tier(3)
 def test_the_retention_deletes_only_old_segments(site):
     """Checks that old segments are deleted, and that the moments of the last hours can still be
     restored."""
@@ -163,6 +166,7 @@ def test_the_retention_deletes_only_old_segments(site):
     assert [site.restored(*until(moment)) for _, moment in states[1:]] == states[1:]
 
 
+@pytest.mark.tier(3)
 def test_an_idle_cluster_stores_no_segments():
     with new_site() as plain, new_site(1, "--shards", "1") as sharded:
         for site in (plain, sharded):

@@ -81,6 +81,7 @@ def keys_after_start(node):
     return {row["key"] for row in node.rows("")}
 
 
+@pytest.mark.tier(3)
 def test_one_machine_is_recovered_and_the_others_join_it(site, machines):
     first, *others = machines
     output = recover(site, first, "--archive")

@@ -203,6 +203,7 @@ def survivor(lost_site):
     shutil.rmtree(node.dir)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize(
     "words, newest",
     [

@@ -341,6 +341,7 @@ def check_no_failover_into_another_cluster(nodes):
     assert [node.get("stone").status for node in nodes[1:]] == [404, 404]
 
 
+@pytest.mark.tier(3)
 def test_emptied_founder_is_not_taken_for_the_member(new_cluster):
     cluster = new_cluster(1)
     founder = cluster.nodes[0]

@@ -211,6 +211,7 @@ def test_second_import_completes_a_killed_one(sharded):
         check_values(node)
 
 
+@pytest.mark.tier(3)
 def test_repeated_import_writes_nothing(cluster, sharded):
     path, _ = cluster.original
     revision = sharded.nodes[-1].get("row/00000").revision

@@ -97,7 +97,6 @@ def sync(cluster, source, prefixes, fault=None):
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("unsharded")
 @pytest.mark.parametrize(
     "layouts", [["unsharded"], ["tagged", "untagged"]], ids=["unsharded", "with_shards"]
 )

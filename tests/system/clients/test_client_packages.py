@@ -54,6 +54,7 @@ def test_the_wheel_works_beside_the_packages_of_the_system(files, page, new_clus
     assert run(*python, "-c", code, cwd=tmp_path) == expected
 
 
+@pytest.mark.tier(3)
 def test_the_tarball_works_in_a_new_project(files, new_cluster, tmp_path):
     [tarball] = files.glob("trilith-*.tgz")
     run(*npm.INSTALL, tarball, cwd=tmp_path)

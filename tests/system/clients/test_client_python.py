@@ -99,6 +99,7 @@ def test_mirror_outlasts_a_new_token_and_a_new_secret(library):
     check_rotation([*library.command("discovery"), "follow"])
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("namespaces", "openssl")
 def test_certificates_are_judged_as_by_other_clients(library, tmp_path):
     check_certificates(tmp_path, library.command("certificates"))

@@ -141,6 +141,7 @@ def test_copies_of_the_command_line_lose_no_write(copy_shim):
     check_copies([program("trilith"), "shell"], copy_shim)
 
 
+@pytest.mark.tier(3)
 def test_transaction_functions_end(command, options):
     """Checks that a run sees a consistent state without shards, is repeated with shards, and ends at the
     timeout."""
@@ -268,6 +269,7 @@ def test_mirrors_and_scans_show_whole_transactions(command):
         assert scene.run("sums") == ["10", "10"]
 
 
+@pytest.mark.tier(3)
 def test_mirrors_share_checkpoints(command, options):
     """Checks that 50 mirrors request few checkpoints with shards, and none without."""
 

@@ -185,6 +185,7 @@ def result_of(bench: subprocess.Popen[bytes]) -> dict[str, int]:
     return result
 
 
+@pytest.mark.tier(3)
 def test_bench_sends_only_concurrent_gets_to_followers(cluster: Cluster) -> None:
     result_of(start_bench(cluster, "--fill"))
     result_of(start_bench(cluster, "--mode", "put", "--seconds", "1"))
@@ -210,7 +211,6 @@ def reading_bench(cluster: Cluster, seconds: int) -> Iterator[subprocess.Popen[b
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("kill")
 @pytest.mark.parametrize("fault", [freeze, kill, cut_off])
 def test_bench_outlasts_a_failed_follower(cluster: Cluster, fault: Fault) -> None:
     with reading_bench(cluster, 3) as bench:

@@ -124,6 +124,7 @@ def test_bench_sends_requests_to_the_leaders(cluster):
     assert result["forwarded"] > result["responses"] * 3 / 4, result
 
 
+@pytest.mark.tier(3)
 def test_import_sends_requests_to_the_leader(cluster):
     leader, entry = places(cluster)
     before = served(leader, "txn")

@@ -186,6 +186,7 @@ def test_an_older_source_gets_a_higher_revision(new_cluster):
     assert check(saved) == revision + 1
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("openssl")
 def test_the_archive_is_exported_at_any_point():
     """One point lies within the revocation of a lease, which needs several revisions."""

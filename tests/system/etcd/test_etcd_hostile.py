@@ -447,6 +447,7 @@ ATTACKS = {
 }
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("name", ATTACKS)
 def test_others_are_served_beside_a_client_that_does_not_read(node, name):
     """Each attack requests many times --client-memory."""

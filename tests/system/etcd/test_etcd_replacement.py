@@ -297,7 +297,6 @@ def site(addresses):
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("any_certificate")
 @pytest.mark.parametrize(
     "has_users, goes_back",
     [

@@ -435,6 +435,7 @@ def test_the_client_etcd3_works_across_a_restart(new_cluster, server):
         check_etcd3(new_cluster(1).nodes[0], modules)
 
 
+@pytest.mark.tier(3)
 def test_many_watches_of_an_unchanged_range_resume_after_a_restart(new_cluster):
     """A single node has no peer from which to get the older events, so the watches need a proof."""
     cluster = new_cluster(1)

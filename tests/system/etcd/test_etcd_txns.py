@@ -178,6 +178,7 @@ def check_raised_limits(client):
     )
 
 
+@pytest.mark.tier(3)
 def test_nodes_with_low_limits_apply_what_another_node_accepted(new_cluster):
     cluster = new_cluster(3, start=False)
     with running_etcd(cluster, "--max-txn-ops=1024", f"--max-request-bytes={2 * MIB}") as etcd:

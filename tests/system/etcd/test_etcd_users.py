@@ -436,6 +436,7 @@ def test_failures_look_alike_and_an_outdated_password_hinders_no_login(node, adm
         expect_error(login.result(), INVALID, "authentication failed, invalid user ID or password")
 
 
+@pytest.mark.tier(3)
 def test_the_logins_of_clients_that_have_left_are_dropped(node):
     for i in range(200):
         body = json.dumps({"name": "a", "password": f"guess{i}"}).encode()
@@ -460,6 +461,7 @@ def test_a_full_queue_refuses_the_address_with_the_most_logins(node, admin):
         stop(node)
 
 
+@pytest.mark.tier(3)
 def test_a_flood_of_wrong_passwords_causes_no_election(new_cluster):
     cluster = new_cluster(3, secured=True)
     with root_of(cluster.nodes[0]) as admin:

@@ -206,6 +206,7 @@ def test_a_release_needs_all_tests_on_its_commit(repository):
     assert not script("release", 1, "missing: unit\n")
 
 
+@pytest.mark.tier(3)
 def test_a_trial_runs_the_chosen_steps_without_a_tag(repository):
     script = repository.script
     repository.write("CHANGELOG.md", "## 1.2.3, unreleased")

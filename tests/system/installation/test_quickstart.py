@@ -36,9 +36,9 @@ EXIT_SECONDS_MAX = 180
 PROTOC_PROGRAMS = ["protoc", "protoc-gen-c", "protoc-c"]
 
 
-@pytest.fixture(autouse=True, params=["anywhere", ON_DISK])
+@pytest.fixture(params=["anywhere", ON_DISK])
 def file_system():
-    """Runs each test a second time, on a file system that the server accepts."""
+    """Runs a test a second time, on a file system that the server accepts."""
 
 
 @pytest.fixture
@@ -63,7 +63,7 @@ def temporary_directory():
 
 
 @pytest.fixture
-def directory():
+def directory(file_system):
     """A directory with the parts of the source tree that scripts/quickstart needs. Nothing is
     installed or built there."""
     with temporary_directory() as directory:
@@ -296,7 +296,7 @@ def test_missing_packages_are_named():
     ), done.stdout
 
 
-@pytest.mark.tier(2)
+@pytest.mark.tier(3)
 @pytest.mark.needs("cc")
 @pytest.mark.parametrize(
     "present, chosen",

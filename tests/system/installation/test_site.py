@@ -71,6 +71,7 @@ def test_the_chart_has_the_published_ratios(site):
     assert 'src="speed.svg"' in (site / "index.html").read_text()
 
 
+@pytest.mark.tier(3)
 def test_broken_links_and_unlisted_pages_fail_the_build(tmp_path):
     for path in pathlib.Path(ROOT).iterdir():
         if path.name in ("docs", "scripts"):
@@ -112,6 +113,7 @@ def test_code_is_highlighted_and_only_its_commands_are_copied(browser):
     assert browser.run("return copied").strip() == "trilith lock report -- echo 'I have the lock'"
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("browser")
 def test_common_terms_find_their_sections(browser, url):
     wait_for(lambda: "Type to start" in browser.text(".md-search-result__meta"), 120, "the index")

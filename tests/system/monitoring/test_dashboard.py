@@ -593,6 +593,7 @@ def test_a_killed_leader_and_the_election_are_shown(browser, cluster):
     browser.wait_healthy()
 
 
+@pytest.mark.tier(3)
 def test_diverged_logs_are_shown_during_and_after_a_partition(browser, cluster):
     own = cluster.nodes[0]
     browser.show("faults")

@@ -445,7 +445,6 @@ def nginx(directory, location):
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("/")
 @pytest.mark.needs("nginx", "curl")
 @pytest.mark.parametrize("path", ["/", "/db/"])
 def test_the_dashboard_works_behind_nginx(browser, new_cluster, tmp_path, path):

@@ -408,6 +408,7 @@ def test_a_reshard_causes_few_events(new_cluster):
         ), group
 
 
+@pytest.mark.tier(3)
 def test_the_events_name_each_election_of_each_group(new_cluster):
     """Checks the elections of a reshard and of a rolling restart against the nodes' logs."""
     cluster = new_cluster(6, ["--shards", "2"])

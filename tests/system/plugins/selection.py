@@ -53,4 +53,4 @@ def pytest_collection_modifyitems(config, items):
 @pytest.hookimpl(tryfirst=True)
 def pytest_xdist_auto_num_workers():
     """Returns more workers than there are cores, because the tests mostly wait."""
-    return min(len(os.sched_getaffinity(0)), 4) + 5
+    return min(len(os.sched_getaffinity(0)), 4) + 3

@@ -9,7 +9,6 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("plain")
 @pytest.mark.parametrize(
     "count, options", [(3, []), (6, ["--shards", "2"])], ids=["plain", "shards"]
 )

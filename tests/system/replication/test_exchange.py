@@ -200,6 +200,7 @@ def test_a_waiting_joiner_is_not_listed_as_a_voter(cluster):
     wait_output([first], ["members"], 0, f"{joiner.address}  voter")
 
 
+@pytest.mark.tier(3)
 def test_all_spares_may_end_at_once(new_cluster):
     group = Group(new_cluster, 1)
     spares = [group.launch(node) for node in list(group.cluster.nodes)]

@@ -97,6 +97,8 @@ def lab(running_lab, request):
         running_lab.run("reconnect")
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("loopback-leader_in_minority")
 @pytest.mark.parametrize(
     "groups",
     [((3, 4, 5), (1, 2)), ((1, 2, 3), (4, 5)), ((2, 3, 4, 5), (1,))],

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from lib.cluster import run_trilith, wait_for
 from lib.membership import KEYS, expect_keys, write_keys
 
@@ -65,6 +67,7 @@ def test_one_broken_link_does_not_stop_requests(new_cluster):
     expect_keys(node)
 
 
+@pytest.mark.tier(3)
 def test_tentative_writes_survive_a_reshard(new_cluster):
     cluster = new_cluster(6, ["--shards", "1", "--tentative-writes", "--enable-fault-injection"])
     *rest, alone = cluster.nodes

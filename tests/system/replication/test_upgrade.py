@@ -525,6 +525,7 @@ def test_each_version_continues_and_restores_the_archive_of_the_other(old):
             assert site.restored()[0] == site.rows()
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("zstd")
 def test_the_log_of_old_nodes_is_archived_and_replayed_across_the_mark(old):
     with new_site(server=os.path.join(old, "trilithd")) as site:

@@ -192,6 +192,7 @@ def test_a_secured_node_does_not_expose_its_memory(new_cluster):
     node.wait_exit(ABORTED)
 
 
+@pytest.mark.tier(3)
 def test_only_a_valid_certificate_replaces_the_current_one(new_cluster):
     cluster = new_cluster(1, secured=True, start=False)
     node = cluster.nodes[0]

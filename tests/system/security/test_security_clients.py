@@ -181,6 +181,7 @@ def test_credentials_come_from_options_and_variables(cluster, keys, other):
     proxy.close()
 
 
+@pytest.mark.tier(3)
 def test_wrong_credentials_fail_at_once_with_advice(cluster, keys, other, tmp_path):
     a = cluster.nodes[0]
     rows = write(
@@ -637,7 +638,6 @@ def test_the_certificate_of_a_node_is_accepted_for_its_names(tmp_path):
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("trilith")
 @pytest.mark.parametrize("name", ["trilith", "trilith-bench"])
 def test_certificates_are_judged_as_by_other_clients(tmp_path, capfd, name):
     count = check_certificates(tmp_path, certificate_client(name))
@@ -829,6 +829,7 @@ def test_a_watch_tries_each_address_of_a_name():
     check_addresses([program("trilith"), "watch", "--prefix", "services/"])
 
 
+@pytest.mark.tier(3)
 def test_a_watch_adopts_new_credentials():
     check_rotation([program("trilith"), "watch", "--prefix", "services/"])
 

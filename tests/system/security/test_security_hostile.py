@@ -146,6 +146,7 @@ def end_outsider(node):
     node.env, node.wrapper = {}, []
 
 
+@pytest.mark.tier(3)
 def test_no_cluster_forms_with_a_node_that_lacks_the_secret(new_cluster):
     cluster = new_cluster(2, secured=True, start=False)
     other = Keys(os.path.join(cluster.dir, "other"))
@@ -348,6 +349,7 @@ def flood(node, port, data, count, is_enough):
             sock.close()
 
 
+@pytest.mark.tier(3)
 def test_floods_of_handshakes_evict_only_the_attacker(new_cluster):
     """Checks that a flood of TLS handshakes evicts the attacker's own connections, and not an older
     handshake from another address."""

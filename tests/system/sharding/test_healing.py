@@ -166,6 +166,7 @@ def check_survives(cluster, *victims, via=None):
 # ---- tests of the automatic replacement of dead nodes ----
 
 
+@pytest.mark.tier(3)
 def test_a_second_death_is_survived_after_a_replacement(new_sharded):
     """Checks that a replaced member loses its vote in the metadata Raft group. Otherwise a second
     node failure would leave only two of four voters."""
@@ -193,6 +194,7 @@ def test_a_late_spare_takes_over(new_sharded):
         check_survives(cluster, second)
 
 
+@pytest.mark.tier(3)
 def test_replicas_spread_again_when_a_zone_returns(new_sharded):
     """The replacement of the dead node has put two replicas into one zone."""
     cluster = new_sharded(1).spread_over(*ZONES)

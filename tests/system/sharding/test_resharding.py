@@ -122,6 +122,7 @@ def settle(cluster, count):
     pytest.fail("the placement still changes after ten minutes")
 
 
+@pytest.mark.tier(3)
 def test_nothing_is_lost_while_shards_change_and_nodes_are_killed(new_cluster, settings, seed):
     """Every key is linearizable, and no append with an Idempotency-Key is applied twice. In the end
     no node has a file of a replica that was moved away."""

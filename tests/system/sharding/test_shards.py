@@ -117,6 +117,7 @@ def test_a_write_is_read_on_another_replica_at_once(network):
                 store.expect(members[(i + 1) % 3], key)
 
 
+@pytest.mark.tier(3)
 def test_a_partition_is_available_with_one_of_its_two_nodes(network):
     with Partitions(network, 4, 2) as store:
         times = []

@@ -214,7 +214,6 @@ def gets(table, query="", restart=True):
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("plain-local")
 @pytest.mark.parametrize("query", ["", "?consistency=local"], ids=["linearizable", "local"])
 def test_gets_read_few_pages(table, query):
     gets(table, query)
@@ -233,6 +232,7 @@ def test_etcd_gets_read_few_pages(table):
         table.each(get, table.sample())
 
 
+@pytest.mark.tier(3)
 def test_large_values_are_prefetched(table):
     with table.measured():
         table.each(

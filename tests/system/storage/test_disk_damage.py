@@ -257,6 +257,7 @@ def play_round(cluster, chance, counts):
     recover(cluster, counts)
 
 
+@pytest.mark.tier(3)
 def test_random_damage_loses_no_write(settings, seed, chance):
     """Damages random blocks of the tables and logs of all nodes, between kills, reboots and disk
     replacements, and scrubs after each round.

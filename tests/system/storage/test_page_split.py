@@ -120,6 +120,7 @@ def test_a_flush_that_fails_in_place_rebuilds_the_table(new_cluster, options):
     rows.check_nodes()
 
 
+@pytest.mark.tier(3)
 def test_long_keys_survive_a_defrag_and_a_backup(new_cluster, options):
     """The builder of a table cannot insert the segments of these long keys: in a defrag, and in
     `backup --dir`."""
@@ -135,6 +136,7 @@ def test_long_keys_survive_a_defrag_and_a_backup(new_cluster, options):
     rows.check(rows_of_file(back_up_directory(cluster.nodes[0])))
 
 
+@pytest.mark.tier(3)
 def test_no_write_is_lost_if_every_flush_rebuilds(new_cluster, options):
     """No flush of any group succeeds in place, while clients write and a backup is made."""
     cluster = new_cluster(3, options, env=failing_splits())

@@ -471,7 +471,6 @@ def test_random_cuts_lose_no_write(settings, seed, series):
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("table")
 @pytest.mark.parametrize("number", [40, 41], ids=["table", "log"])
 def test_a_missing_flush_is_detected(seed, number):
     """Disables one kind of flush, and cuts the power of all nodes until the test detects the

@@ -7,6 +7,8 @@ import os
 import random
 import signal
 
+import pytest
+
 from lib.backups import TABLE, change, flush, kill_all
 from lib.cluster import Cluster, wait_for
 from lib.damage import NO_RESPONSE, data_groups, flip, put_all, read_tree, table_dirs, wait_equal
@@ -112,6 +114,7 @@ def test_tables_return_although_everything_is_marked():
         check_serves(cluster)
 
 
+@pytest.mark.tier(3)
 def test_a_table_returns_after_recurring_errors():
     with filled(3) as (cluster, shim):
         put_all(cluster, LOGGED)

@@ -231,6 +231,7 @@ def restart_until_healthy(cluster, node, what):
     return bool(restarts)
 
 
+@pytest.mark.tier(3)
 def test_flipped_bits_in_the_tree_are_repaired(settings, seed, chance):
     """Flips bits in the structure of LMDB's tree. A flip may be harmless: a changed branch key may
     still separate its pages. A changed page number in a branch node can lead to an outdated copy of
@@ -449,6 +450,7 @@ def test_three_damaged_replicas_serve_each_row_that_is_intact_on_one(chance):
                 check_damaged(node.put("new", "value"))
 
 
+@pytest.mark.tier(3)
 def test_a_defrag_under_load_shrinks_the_tables(seed, chance):
     # Even a defragmented table keeps 8 MiB of history, which includes deleted values.
     compact_bytes = 10 << 20
@@ -502,6 +504,7 @@ def test_nodes_rewrite_tables_that_are_mostly_free_pages(new_cluster, seed):
             )
 
 
+@pytest.mark.tier(3)
 def test_reads_never_go_backwards_while_a_table_is_switched(settings, seed, chance):
     with filled_cluster(3, chance, 200) as (cluster, _), Load(cluster, 4, seed):
         node, is_over = cluster.followers()[0], threading.Event()

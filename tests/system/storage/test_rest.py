@@ -21,6 +21,7 @@ def await_waits(nodes, count):
     wait_for(lambda: count_waits(nodes) >= wanted, 90, "renewals that wait")
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize(
     "load, options",
     [(renewals.stream, []), (renewals.locks, ["--shards", "1"])],

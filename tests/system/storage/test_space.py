@@ -342,6 +342,7 @@ def test_nearly_full_disks_allow_reads_and_deletions(disks):
     at_most("free space again on all disks: until writes go on", took, 5, " s")
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("loop")
 def test_a_follower_without_a_free_block_exits(disks):
     """Checks that a follower with a completely full disk logs the reason and exits with code 4, and

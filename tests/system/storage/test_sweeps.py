@@ -208,6 +208,7 @@ def test_a_single_node_sweeps_but_fills_no_gap():
         assert node.metrics()["trilith_sweep_gaps_filled_total"] == 0
 
 
+@pytest.mark.tier(3)
 def test_slow_flushes_enlarge_the_memtables(new_cluster):
     env = slow_pages(page_us=1000)
     del env["TRILITH_FLUSH_MEMORY"]
