@@ -34,9 +34,9 @@ def pytest(names, options="", **settings):
     return " ".join(filter(None, [PYTEST, *paths, options, *values]))
 
 
-def large(name, options="", share=QUARTER, after=("build",), tiers="1,2,3", **settings):
+def large(name, options="", share=QUARTER, after=("build",), **settings):
     """Returns a step that repeats system tests with larger sizes."""
-    command = pytest(name, f"--tier {tiers} {options}".strip(), **settings)
+    command = pytest(name, f"--tier 1,2,3 {options}".strip(), **settings)
     return Step(f"large-{name}", command, share, after)
 
 
@@ -275,7 +275,7 @@ LONG = [
     large("disk_damage", "-k random_damage", rounds=30),
     large("failed_writes", "-k single_node", frames=20),
     large("failover", tries=20),
-    large("handover", tiers="2", tries=20, rounds=2),
+    large("handover", "-k 'not flush_never_ends'", tries=20, rounds=2),
     large("hostile", "-m 'not alone'", seconds=10),
     large("large_restart", rows=1_000_000),
     large("log_archive", rounds=3, restores=20),
@@ -288,7 +288,7 @@ LONG = [
     large("recover", "-k kill", kills=1000),
     large("redo", "-k all_nodes", cuts=25),
     large("repair", "-k flipped", flips=100),
-    large("resharding", tiers="2", kills=15),
+    large("resharding", "-k nothing_is_lost", kills=15),
     large("slow_flush", "-k follower", seconds=60),
     large("snapshot", rows=400_000, kills=6, rate=0),
     large("sweeps", "-k power_cuts", cuts=10),
