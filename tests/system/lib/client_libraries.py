@@ -1,9 +1,7 @@
 """Builds the packages of the client libraries, and installs them for the tests of one file."""
 
-import glob
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -12,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from lib import npm
+from lib.built_once import built_once, contents
 from lib.cluster import ROOT, base_directory
 from lib.secured import read
 
@@ -39,15 +38,14 @@ class PythonLibrary:
     NEEDS = pytest.mark.needs(
         "py:aiohttp", "py:build", "py:pip", "py:setuptools", "py:wheel", "py:xxhash"
     )
+    FILES = "*.*", "trilith/*.*"
 
     def __init__(self):
-        directory = tempfile.mkdtemp(dir=base_directory())
-        # Create the directories by hand, because copytree() would copy a read-only source tree's
-        # permissions.
-        for name in ("", "/trilith"):
-            os.makedirs(f"{directory}/source{name}")
-            for path in filter(os.path.isfile, glob.glob(f"{glob.escape(self.SOURCE)}{name}/*")):
-                shutil.copyfile(path, f"{directory}/source{name}/{os.path.basename(path)}")
+        inputs = sys.version, contents(Path(self.SOURCE), *self.FILES)
+        os.environ["PYTHONPATH"] = str(built_once("python", inputs, self.install) / "site")
+
+    def install(self, directory):
+        npm.copy_files(Path(self.SOURCE), directory / "source", *self.FILES)
         python("-m", "build", "--no-isolation", "--outdir", directory, f"{directory}/source")
 
         version = re.search(r"AC_INIT\(\[trilith\], \[(.*?)\]", read(f"{ROOT}/configure.ac"))[1]
@@ -57,7 +55,6 @@ class PythonLibrary:
         python(*pip_install, "--dry-run", "--report", os.devnull)
         python(*pip_install, "--no-deps", "--target", f"{directory}/site")
         assert os.path.exists(f"{directory}/site/trilith/py.typed")
-        os.environ["PYTHONPATH"] = f"{directory}/site"
 
     def command(self, name):
         """Returns the command line of an example, or of a program of the library's tests."""
