@@ -35,7 +35,7 @@ EXTRA_DIST += clients/python/README.md clients/python/pyproject.toml clients/pyt
 EXTRA_DIST += tests/fuzz/corpus tests/fuzz/fuzz_api.c tests/fuzz/fuzz_backup.c tests/fuzz/fuzz_client.c \
     tests/fuzz/fake_server.c tests/fuzz/fake_server.h tests/fuzz/fuzz_connection.c tests/fuzz/guarded_parser.c \
     tests/fuzz/guarded_pool.c tests/fuzz/programs.mk tests/fuzz/run.py tests/fuzz/zero_hash.c
-EXTRA_DIST += tests/lint/owners.py
+EXTRA_DIST += tests/lint/changed.py tests/lint/owners.py
 EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/runner tests/sim/coverage.min \
     tests/sim/coverage.py tests/unit/no_criterion.sh
 EXTRA_DIST += .clang-tidy tests/lint/eslint.config.cjs tests/lint/older_files.txt \
@@ -114,7 +114,7 @@ lint:
 	@status=0; for test in $(lint_tests); do \
 	    srcdir='$(srcdir)' builddir=. $(srcdir)/$$test || test $$? -eq 77 || status=1; done; exit $$status
 clang-tidy: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
-	@FILES='$(FILES)' $(srcdir)/tests/lint/new_code.py clang-tidy -std=c23 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
+	@$(srcdir)/tests/lint/new_code.py clang-tidy -std=c23 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
 	    $(libstore_a_CPPFLAGS) $(libtrilith_a_CPPFLAGS) $(trilith_CPPFLAGS) $(tests_unit_test_client_CPPFLAGS) \
 	    -I$(top_srcdir)/tests/lib -I$(top_srcdir)/src/trilith -I$(top_srcdir)/src/trilithd $(CPPFLAGS)
 coverage:
@@ -127,7 +127,7 @@ check-fresh:
 
 clean-local:
 	rm -rf actionlint archive arm64 busybox deb deb.build debian-1? debian-sources fresh-logs fuzz.build go-cache \
-	    kubernetes npm-* planted-* release seaweedfs sim-coverage.build static unprivileged-logs
+	    kubernetes npm-* planted-* python-* release seaweedfs sim-coverage.build static unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:
 	rm -rf coverage.build old-* tmpdir.*

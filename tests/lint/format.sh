@@ -1,5 +1,5 @@
 #!/bin/sh
-# format.sh - checks the format of all C files with clang-format, and all Python files with pyflakes.
+# format.sh - runs clang-format on the C files and pyflakes on the Python files that changed.py selects.
 #
 # The version of clang-format is fixed, because other versions format some lines differently. To fix a file, run
 # `clang-format-22 -i FILE`.
@@ -7,6 +7,8 @@ set -eu
 cd "${srcdir:-.}"
 status=0
 missing=
+files=$(mktemp)
+trap 'rm "$files"' EXIT
 
 is_installed() { # Argument: the name of a program.
     command -v "$1" >/dev/null || { missing="$missing $1"; return 1; }
@@ -15,10 +17,12 @@ is_installed() { # Argument: the name of a program.
 if is_installed clang-format-22; then
     # Skip the files that protoc-c generates, which are in src after a build in the source tree.
     find bench examples include scripts src tests -name '*.[ch]' ! -name '*.pb-c.[ch]' \
-        -exec clang-format-22 --dry-run -Werror {} + || status=1
+        -exec tests/lint/changed.py {} + >"$files"
+    xargs -r clang-format-22 --dry-run -Werror <"$files" || status=1
 fi
 if is_installed pyflakes3; then
-    pyflakes3 bench clients examples scripts tests || status=1
+    find bench clients examples scripts tests -name '*.py' -exec tests/lint/changed.py {} + >"$files"
+    xargs -r pyflakes3 <"$files" || status=1
 fi
 if [ $status -eq 0 ] && [ -n "$missing" ]; then
     echo "format: skipped: not installed:$missing"

@@ -9,19 +9,20 @@ The linters check the tests too, and the type checkers only the other files. The
 because other versions have other findings.
 
 clang-tidy also runs clang's analyzer on the exempt files in src. It is slow, so it checks only the
-files that have changed since the previous release, unless the variable FILES is "all".
+files that changed.py selects.
 """
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+sys.dont_write_bytecode = True
+from changed import ROOT, git, only_changed  # noqa: E402
+
 LIST = "tests/lint/older_files.txt"
 FOLDERS = "bench clients deploy docker docs examples include scripts src tests".split()
 GENERATED = re.compile(r"/(node_modules|dist|build)/|\.pb-c\.[ch]$")
@@ -76,13 +77,8 @@ def output_of(*command: str | Path) -> subprocess.CompletedProcess[str]:
 def earlier_lists() -> list[set[str]]:
     """Returns the committed versions of the list. A source archive has none, and a checkout may be
     on a machine without Git."""
-    if not (ROOT / ".git").exists() or shutil.which("git") is None:
-        return []
-    commits = output_of("git", "-C", ROOT, "log", "--format=%H", "--", LIST)
-    return [
-        parse_list(output_of("git", "-C", ROOT, "show", f"{commit}:{LIST}").stdout)
-        for commit in (commits.stdout.split() if commits.returncode == 0 else [])
-    ]
+    commits = git("log", "--format=%H", "--", LIST) or ""
+    return [parse_list(git("show", f"{commit}:{LIST}") or "") for commit in commits.split()]
 
 
 def check_list() -> int:
@@ -96,31 +92,10 @@ def check_list() -> int:
     return int(bool(added or gone))
 
 
-def changed_files() -> set[str] | None:
-    """Returns the files that have changed since the previous release, apart from the changes that a
-    script has made. Returns None if the sources lack that history."""
-    sys.path.insert(0, str(ROOT / "tests/system"))
-    from lib.old_version import PREVIOUS_RELEASE
-
-    if not (ROOT / ".git").exists() or shutil.which("git") is None:
-        return None
-    git = "git", "-C", ROOT
-    log = output_of(*git, "log", "--format=%x00%H", "--name-only", f"{PREVIOUS_RELEASE}..")
-    if log.returncode != 0:
-        return None
-    scripted = parse_list((ROOT / ".git-blame-ignore-revs").read_text())
-    commits = [text.split() for text in log.stdout.split("\0")[1:]]
-    names = {name for commit, *names in commits if commit not in scripted for name in names}
-    status = output_of(*git, "status", "--porcelain", "--untracked-files=all")
-    return names | set(status.stdout.split())
-
-
 def check_c() -> int:
     """Runs in the build directory, to which the compiler's options are relative."""
     older = parse_list((ROOT / LIST).read_text())
     names = {*new_files(".c", ".h"), *(name for name in older if re.fullmatch(r"src/.*\.c", name))}
-    if os.environ.get("FILES") != "all" and (changed := changed_files()) is not None:
-        names &= changed
     analyzer = "--checks=-*," + ",".join(f"clang-analyzer-{name}" for name in ANALYZER_CHECKS)
     # The default of 225,000 explored states for each function would take too long for all files.
     limit = "-Xclang", "-analyzer-config", "-Xclang", "max-nodes=10000"
@@ -134,7 +109,7 @@ def check_c() -> int:
         return done.returncode
 
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        return int(any(list(pool.map(check, sorted(names)))))
+        return int(any(list(pool.map(check, only_changed(names)))))
 
 
 def check_python() -> int:
@@ -150,7 +125,6 @@ def check_python_types() -> int:
 
 def node_modules() -> Path:
     """Installs the tools from npm, or else ends the program as skipped."""
-    sys.path.insert(0, str(ROOT / "tests/system"))
     import pytest
     from lib import needs, npm
 

@@ -20,6 +20,10 @@ import sys
 import time
 
 HERE = pathlib.Path(__file__).resolve().parent
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(HERE.parent / "lint"))
+from changed import only_changed
+
 PYTEST = ("/usr/bin/python3", "-B", "-m", "pytest", "-x", "-p", "no:cacheprovider", "--tier=all")
 BUILD = pathlib.Path(os.environ.get("builddir", HERE.parents[1] / "build")).resolve()
 TIMEOUT_S = 3600
@@ -102,19 +106,23 @@ def plant(tree, patch):
 
 
 def check_patches(tree, patches):
-    """Exits unless each patch applies, and the C files that it changes still compile."""
+    """Exits unless each patch applies, and its C files still compile. If neither a patch nor its
+    files have changed, it is only applied."""
     require(tree, "make", "-s", "compile-commands")
     entries = json.loads(pathlib.Path(tree, "compile_commands.json").read_text())
     commands = {entry["file"]: entry["arguments"] for entry in entries}
+    sources = {name for patch in patches for name in changed_files(patch)}
+    recent = set(only_changed([*(f"tests/planted/{patch.name}" for patch in patches), *sources]))
     for patch in patches:
         detectors_of(patch)
         apply(tree, patch)
-        for name in changed_files(patch):
+        names = changed_files(patch)
+        for name in names if recent & {*names, f"tests/planted/{patch.name}"} else ():
             done = run(tree, *commands[str(pathlib.Path(tree, name).resolve())], "-fsyntax-only")
             if done.returncode != 0:
                 sys.exit(f"{done.stdout[-4000:]}planted: {name} does not compile with {patch.name}")
         apply(tree, patch, "--reverse")
-    print(f"planted: all {len(patches)} patches apply and compile", flush=True)
+    print(f"planted: all {len(patches)} patches apply", flush=True)
 
 
 def kind_of(patch):

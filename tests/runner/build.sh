@@ -32,7 +32,7 @@ optimized) # Only make gets -Werror, because configure would keep it for later b
     CFLAGS="-g1 -O2" MAKEFLAGS=${WERROR:+'CFLAGS=-g1\ -O2\ -Werror'} compile build scripts/build build ;;
 asan) # The code without inner loops runs for less time than optimizing it would take.
     mkdir -p build-asan
-    printf '%s\n' 'include Makefile' "$(echo src/{client,http/{admin,compat,etcd,kv,overview,status},trilith,trilithd}/%.o): CFLAGS += -O0" \
+    printf '%s\n' 'include Makefile' "$(echo src/{client,http/{admin,compat,etcd,kv,overview,status},net,node,trilith,trilithd}/%.o): CFLAGS += -O0" \
         >build-asan/GNUmakefile
     TARGETS='system-test-needs trilith-random' build_with_sanitizers build-asan address,undefined --enable-verify ;;
 tsan)

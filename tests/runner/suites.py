@@ -17,11 +17,19 @@ SYSTEM_FILES = {
 }
 MAKEFILES = "".join(path.read_text() for path in sorted(ROOT.glob("[st]*/*/local.mk")))
 UNIT_TESTS = re.findall(r"(?m)^tests_unit_test_(\w+)_SOURCES =", MAKEFILES)
-# The unit tests of the node that run many nodes, tablets or rows, as a pattern for Criterion.
-HEAVY_TESTS = (
-    "node_@(archives|backup_checkpoint|demote|drain|history_demand|locks|member|old_watch|overload|"
-    "pace|readiness|recheck|replace|replicas|rest|shards|slow_flush|snapshot|tentative)/*"
-)
+# The unit tests that run many nodes, tablets or rows, as a pattern for Criterion for each program.
+HEAVY_TESTS = {
+    "http": "http_shards/tablets_send_*",
+    "import_row": "import_input/an_endless_*",
+    "log_redo": "log_redo/every_reader_*",
+    "memtable": "view_count/*_many_long_keys",
+    "node": "node_@(archives|backup_checkpoint|demote|drain|history_demand|locks|member|old_watch|"
+    "overload|pace|readiness|recheck|replace|replicas|rest|shards|slow_flush|snapshot|tentative)/*",
+    "placement": "placement_heal/converges_*",
+    "raft": "raft_membership/largest_group_*",
+    "snapshot": "page_split/every_failed_call_*",
+    "sweep": "log_sweep/an_old_log_*",
+}
 BASIC_FILES = "basic basic_commands basic_failures basic_start"
 # The checksums of the scripts with which the static archive has last passed its tests.
 ARCHIVE_SUMS = "tests/runner/archive.sha256"
@@ -54,22 +62,28 @@ def third_tier(first, shares):
     for name in dict.fromkeys([*first, *files_of_tier(3)]):
         text = (ROOT / SYSTEM_FILES[name]).read_text()
         after = ("build-old",) if "build_old" in text else ("build",)
-        command = pytest(name, "--tier 3")
+        command = pytest(name, "--tier 3 -m 'not alone'")
         steps.append(Step(f"long-{name}", command, shares.get(name, QUARTER), after))
+    steps.append(Step("long-alone", f"{PYTEST} --tier 3 -m alone"))
     return sorted(steps, key=lambda step: step.share != WHOLE)
 
 
-def unit_test(prefix, directory, name):
-    """Returns a step for a program of unit tests. The heavy tests of the node have the name
-    "heavy", and the step "node" leaves them out."""
-    program = {
-        "heavy": f"node --filter '{HEAVY_TESTS}'",
-        "node": f"node --filter '!({HEAVY_TESTS})'",
-    }.get(name, name)
-    # Criterion starts a session for each test, and Linux divides the CPU time equally among
-    # sessions (see "autogroup" in sched(7)). So unit tests cannot run in idle time.
-    command = f"cd {directory}; tests/unit/test_{program}"
-    return Step(f"{prefix}-{name}", command, HALF, (f"build-{prefix}",))
+def unit_steps(prefix, directory, is_heavy):
+    """Returns a step for each program that has such unit tests, by the name of the program."""
+    steps = {}
+    for name in HEAVY_TESTS if is_heavy else UNIT_TESTS:
+        command = f"cd {directory}; tests/unit/test_{name}"
+        if pattern := HEAVY_TESTS.get(name):
+            command += f" --filter '{pattern}'" if is_heavy else f" --filter '!({pattern})'"
+        # Criterion starts a session for each test, and Linux divides the CPU time equally among
+        # sessions (see "autogroup" in sched(7)). So unit tests cannot run in idle time.
+        step = f"{prefix}-heavy-{name}" if is_heavy else f"{prefix}-{name}"
+        steps[name] = Step(step, command, HALF, (f"build-{prefix}",))
+    return steps
+
+
+def lint(script, after):
+    return Step(f"lint-{script.partition('.')[0]}", f"tests/lint/{script}", IDLE, after)
 
 
 def asan_system(name, files, options):
@@ -137,25 +151,29 @@ BUSYBOX = (
     "scripts/debian-packages unpack $(dpkg --print-architecture) build/busybox busybox-static; }; "
 )
 
-# The first tier, except for its unit tests, which `--all` runs under AddressSanitizer instead.
+# The first tier, except for its unit tests, most of which `--all` runs under AddressSanitizer.
 FIRST = [
     Step("build", f"{BUILD} optimized", after=()),
     Step("build-unit", f"{BUILD} unit build"),
-    *(
-        Step(f"lint-{name.partition('.')[0]}", f"tests/lint/{name}", IDLE)
-        for name in "abi.py constants.py format.sh links.py new_code.py targets.py tidy.sh".split()
-    ),
+    *(lint(name, after=()) for name in ("format.sh", "links.py", "new_code.py", "tidy.sh")),
+    *(lint(name, after=("build",)) for name in ("abi.py", "constants.py", "targets.py")),
     simulator("sim-sample", first=1001, mixed=20),
     # The sample includes a seed in which LMDB fails to split a page of 4 KiB.
     Step("random-sample", "cd build; ./trilith-random --seed 1001 --seeds 12", IDLE),
     Step("first-tier", pytest(" ".join(files_of_tier(1)), "--tier 1 -n auto"), HALF),
 ]
-OPTIMIZED_UNIT = [unit_test("unit", "build", name) for name in UNIT_TESTS]
+OPTIMIZED_UNIT = unit_steps("unit", "build", is_heavy=False)
 ASAN_BUILDS = [
     Step("build-asan", f"{BUILD} asan", IDLE),
     Step("build-asan-unit", f"{BUILD} unit build-asan", IDLE, ("build-asan",)),
 ]
-ASAN_UNIT = [unit_test("asan-unit", "build-asan", name) for name in UNIT_TESTS]
+ASAN_UNIT = unit_steps("asan-unit", "build-asan", is_heavy=False)
+# Each year's release of black formats some lines differently.
+BLACK = (
+    if_installed("black 23", "black --version | grep '^black, 23'")
+    + "find bench clients examples scripts tests -name '*.py' -exec tests/lint/changed.py {} + | "
+    "xargs -r black --check --config pyproject.toml"
+)
 ARCHIVE = [
     # The step `archive` checks that the flag has not reached the programs.
     Step(
@@ -181,7 +199,8 @@ SECOND = [
     *(ARCHIVE if have_archive_scripts_changed() else []),
     # This compiles the test files once. Otherwise each of pytest's workers would.
     Step("build-pytest", "/usr/bin/python3 -m pytest -q --collect-only --tier all", HALF),
-    unit_test("unit", "build", "heavy"),
+    OPTIMIZED_UNIT["node"],
+    *unit_steps("unit", "build", is_heavy=True).values(),
     Step(
         "second-tier",
         f"{PYTEST} --tier 2 -n auto -m 'not alone'",
@@ -201,16 +220,15 @@ SECOND = [
         HALF,
         ("build-unit",),
     ),
-    *ASAN_UNIT,
+    *(step for name, step in ASAN_UNIT.items() if name != "node"),
     Step("fuzz-corpus", "cd build-asan; ../tests/fuzz/run.py --replay", HALF, ("build-asan-unit",)),
     simulator("sim-mixed", mixed=40),
-    simulator("sim-tablets", transactions=2, contention=2, zones=1, lasting=2, exchange=1),
+    simulator("sim-tablets", transactions=1, contention=1, zones=1, lasting=1, exchange=1),
     simulator("sim-group", watches=8, expiry=8, restarts=8, learners=3, keys=2),
     simulator("sim-versions", versions=8),
     Step("random-versions", "cd build; ./trilith-random --versions --seed 1 --seeds 8", IDLE),
     asan_random("asan-random", 1001, 3),
     Step("old-pages", "cd build; ./trilith-random --queue --seed 2 --old-pages 32768", IDLE),
-    Step("model", "tests/model/check.py", IDLE),
     Step("patches", "tests/planted/run.py --check", IDLE),
     Step("shellcheck", if_installed("shellcheck") + "tests/lint/shellcheck.sh", IDLE),
     Step("clang-tidy", if_installed("clang-tidy-22") + "make -s -C build clang-tidy", IDLE),
@@ -224,13 +242,7 @@ SECOND = [
     Step("mypy", if_installed("mypy", "/usr/bin/python3 -m mypy -V") + f"{NEW_CODE} mypy", IDLE),
     Step("eslint", f"{NEW_CODE} eslint", IDLE),
     Step("tsc", f"{NEW_CODE} tsc", IDLE, ("eslint",)),
-    # Each year's release of black formats some lines differently.
-    Step(
-        "black",
-        if_installed("black 23", "black --version | grep '^black, 23'")
-        + "black --check --config pyproject.toml bench clients examples scripts tests",
-        IDLE,
-    ),
+    Step("black", BLACK, IDLE),
 ]
 
 LONG = [
@@ -246,9 +258,11 @@ LONG = [
     simulator("sim-more-group", watches=30, expiry=30, restarts=30, learners=10, keys=8),
     Step(
         "clang-tidy-all",
-        if_installed("clang-tidy-22") + "make -s -C build clang-tidy FILES=all",
+        if_installed("clang-tidy-22") + "FILES=all make -s -C build clang-tidy",
         IDLE,
     ),
+    Step("format-all", f"export FILES=all; tests/lint/format.sh; {BLACK}", IDLE),
+    Step("model", "tests/model/check.py", IDLE),
     asan_random("asan-more-random", 1004, 9),
     Step("random-counters", "cd build; ./trilith-random --versions --seed 9 --seeds 206", IDLE),
     Step(
@@ -307,8 +321,8 @@ LONG = [
     Step("clocks-upgrade", pytest("clocks", "--tier 4"), after=("build-old",)),
     Step("volume", pytest("volumes", "--tier 4 -k steady_volume-plain", minutes=3)),
     Step("volume-restart", pytest("volumes", "--tier 4 -k 'restart and plain'", minutes=3)),
-    *ASAN_UNIT,
-    unit_test("asan-unit", "build-asan", "heavy"),
+    *ASAN_UNIT.values(),
+    *unit_steps("asan-unit", "build-asan", is_heavy=True).values(),
     asan_system(
         "asan-long",
         "command_line crash_points etcd_users security_hostile",
@@ -509,7 +523,7 @@ ON_REQUEST = [
 ]
 
 SUITES = {
-    "first": FIRST + OPTIMIZED_UNIT,
+    "first": [*FIRST, *OPTIMIZED_UNIT.values()],
     "all": FIRST + SECOND,
     "long": LONG,
     "release": RELEASE,

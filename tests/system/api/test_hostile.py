@@ -624,6 +624,7 @@ def test_unfinished_requests_do_not_disturb_a_client_with_a_token(cluster, node,
     )
 
 
+@pytest.mark.tier(3)
 @pytest.mark.alone
 def test_2000_clients_with_tokens_connect_at_once(cluster, node):
     async def request():

@@ -132,6 +132,7 @@ def test_append_only_mode_neither_renames_nor_deletes(site):
     assert not (site.dir / "refused").exists()
 
 
+@pytest.mark.tier(3)
 def test_two_destinations_are_independent(site):
     """Checks that each destination has its own claim, schedule and alert."""
 

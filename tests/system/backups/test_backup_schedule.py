@@ -241,6 +241,7 @@ def test_a_backup_that_advances_without_output_is_not_a_stall(site):
     assert b"Stored" in finish(process)
 
 
+@pytest.mark.tier(3)
 def test_only_intact_backups_are_restored(site):
     *recipients, _ = map(site.create_identity, ("first.key", "second.key", "wrong.key"))
     plain = site.back_up()

@@ -250,6 +250,7 @@ def test_a_backup_may_omit_a_shard_without_quorum(new_cluster):
             assert values(rows_of_node(new.nodes[0])) == rows
 
 
+@pytest.mark.tier(3)
 def test_a_backup_may_omit_group_0(new_cluster):
     """Checks that `backup --allow-missing` saves all keys into a pipe while only the metadata Raft
     group has no quorum."""

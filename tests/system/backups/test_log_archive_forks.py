@@ -141,6 +141,7 @@ def test_two_spellings_of_a_destination_are_no_fork(site):
     assert site.listed("Period")
 
 
+@pytest.mark.tier(3)
 def test_a_stalled_backup_is_no_fork(site):
     clock = site.control_clock()
     stall = ("rclone", "cat*.backup.zst", f"real; [ -e once ] || {{ touch once; {WAIT}; }}")

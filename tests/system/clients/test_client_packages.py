@@ -101,7 +101,6 @@ def each_npm(request, monkeypatch):
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample(NPM_VERSION)
 @pytest.mark.needs("git")
 def test_npm_installs_from_git_as_the_manual_says(each_npm, git_url, new_cluster, tmp_path):
     manual = Path(ROOT, "docs/javascript.md").read_text()

@@ -188,6 +188,7 @@ def test_nothing_runs_unless_the_preconditions_hold(repository):
     assert not repository.script("release", 1, "debian/control", "need a real address")
 
 
+@pytest.mark.tier(3)
 def test_a_release_needs_all_tests_on_its_commit(repository):
     script = repository.script
     repository.pass_tests()
@@ -226,6 +227,7 @@ def test_a_trial_runs_the_chosen_steps_without_a_tag(repository):
     script("release --no-tag", 1, "differs from the commit", FAILING="backup", FAULT=">fix.c")
 
 
+@pytest.mark.tier(3)
 def test_a_release_resumes_after_a_failure(repository):
     script = repository.script
     repository.pass_tests()

@@ -34,6 +34,7 @@ def test_the_archive_has_all_files_of_the_repository(tmp_path):
     assert expected - files_in(tmp_path / "archive") == set()
 
 
+@pytest.mark.tier(3)
 def test_uninstall_removes_what_was_installed(tmp_path):
     make("install", f"DESTDIR={tmp_path}")
     for name in ("trilithd", "trilith", "trilith-bench"):

@@ -205,7 +205,7 @@ def test_chain_of_writes_is_visible_on_the_next_node(client):
     at_most("/key-value-store: a write with metadata / one without", ratio, CHAIN_RATIO_MAX)
 
 
-@pytest.mark.tier(2)
+@pytest.mark.tier(3)
 def test_apis_serve_the_same_load(cluster, settings):
     families = ("kv", "key-value-store", "kvs")
     pids = [node.process.pid for node in cluster.nodes]

@@ -106,7 +106,7 @@ def many_files():
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-STRICT_MARKS = [pytest.mark.tier(2), pytest.mark.timing("strict"), pytest.mark.alone]
+STRICT_MARKS = [pytest.mark.timing("strict"), pytest.mark.alone]
 
 
 @pytest.fixture(scope="module", params=["long", pytest.param("strict", marks=STRICT_MARKS)])

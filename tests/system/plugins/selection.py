@@ -18,7 +18,7 @@ def tier_of(item):
     tier = 2 if sample and item.callspec.id in sample.args else marker_value(item, "tier", 2)
     if tier not in TIERS:
         raise pytest.UsageError(f"{item.nodeid}: the tier is {tier!r}, but must be 1, 2, 3 or 4")
-    return tier
+    return max(tier, 2) if item.get_closest_marker("alone") else tier
 
 
 def needs_of(item):

@@ -117,6 +117,7 @@ def grow_and_shrink(cluster, killer, chance):
     remove(cluster, chance.choice(cluster.nodes), killer)
 
 
+@pytest.mark.tier(3)
 def test_growing_and_shrinking_loses_no_write(cluster, settings, seed):
     chance, rounds = random.Random(seed), settings.rounds
     with Load(cluster, seed=seed) as load:

@@ -54,6 +54,7 @@ def restart(cluster, *nodes):
     cluster.wait_ready([node.start() for node in nodes])
 
 
+@pytest.mark.tier(3)
 def test_updated_caches_equal_a_full_load(new_cluster, settings):
     seed = settings.seed or random.randrange(1, 2**32)
     print(f"seed {seed}")

@@ -62,6 +62,7 @@ def expect_refused(cluster, commands, code, text, env):
         assert files() == before, words
 
 
+@pytest.mark.tier(3)
 def test_configure_refuses_a_newer_header(tmp_path):
     """Runs configure on links to the sources, because it refuses a source directory that is
     configured already."""

@@ -295,7 +295,10 @@ def unpack(name, directory):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("version", [*CLOSED_VERSIONS, *COMMITS])
+@pytest.mark.parametrize(
+    "version",
+    [*CLOSED_VERSIONS, *(pytest.param(commit, marks=pytest.mark.tier(2)) for commit in COMMITS)],
+)
 def test_data_of_a_closed_format_keeps_its_content(version, kind, tmp_path):
     unpack(version, tmp_path)
     check_kind(kind, tmp_path / kind)
