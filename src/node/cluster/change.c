@@ -420,14 +420,17 @@ static void describe_now(struct node_change *change)
     (void)describe_tolerance(change, placement); /* nothing can be refused */
 }
 
-/* Returns whether the voter whose address the change names is reachable. Only the removal of a
- * reachable voter can be refused for loss of the quorum; an unreachable voter may have been added
- * and never started. */
-static bool is_holder_reachable(const struct node_change *change)
+/* Returns whether the voter whose address the change names is up, even if it has not connected to
+ * this node yet. Only the removal of such a voter can be refused for loss of the quorum; a voter
+ * that is down may have been added and never started. */
+static bool is_holder_up(const struct node_change *change)
 {
-    const struct placement_member *holder =
-        placement_holder(change->node->placement, change->address);
-    return holder != NULL && is_reachable(change, store_id_raft(&holder->member.store_id));
+    struct node *node = change->node;
+    const struct placement_member *holder = placement_holder(node->placement, change->address);
+    if (holder == NULL) return false;
+    raft_id id = store_id_raft(&holder->member.store_id);
+    const struct node_peer *peer = node_find_peer(node, id);
+    return id == node->self || (peer != NULL && node_peer_is_up(node, peer));
 }
 
 /* Returns the bytes that the new member, or the new replicas of tablets (data groups), have to
@@ -621,7 +624,7 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     struct member_outlook outlook;
     node_member_get_outlook(node, change->joiner_id, &outlook);
 
-    bool takes_away = change->kind == NODE_CHANGE_REMOVE && is_holder_reachable(change);
+    bool takes_away = change->kind == NODE_CHANGE_REMOVE && is_holder_up(change);
     bool is_of_members = change->kind != NODE_CHANGE_RESHARD && change->kind != NODE_CHANGE_ASSIGN;
     enum placement_verdict verdict = change->kind == NODE_CHANGE_PAUSE ? plan_pause(change, next)
                                      : is_of_members
@@ -633,8 +636,7 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     TL_ASSERT(report->epoch >= node->placement->epoch);
     report->is_changed = verdict == PLACEMENT_CHANGED;
 
-    /* An unreachable voter may be removed even if no majority remains; see
-     * is_holder_reachable(). */
+    /* A voter that is down may be removed even if no majority remains; see is_holder_up(). */
     if (report->is_changed && takes_away && !keeps_quorum) {
         refuse(change, CHANGE_LOSES_QUORUM,
                "the remaining voters that respond would not be a majority");

@@ -418,23 +418,23 @@ static struct node_change_report remove_while_connecting(struct cluster *cluster
     return request.change.report;
 }
 
-/* Returns a cluster of three nodes whose node 0 has founded it, and therefore leads all groups. */
-static struct cluster *grown(void)
+/* Returns a cluster whose node 0 has founded it, and therefore leads all groups. */
+static struct cluster *grown(uint32_t count)
 {
     struct cluster *cluster = cluster_create(1);
     cluster_form(cluster);
-    for (uint32_t i = 1; i < 3; i++) {
+    for (uint32_t i = 1; i < count; i++) {
         site_join(&cluster->sites[i], &cluster->sites[0]);
         site_start(&cluster->sites[i]);
     }
-    const struct goal three = {.cluster = cluster, .places = {0, 1, 2}, .count = 3};
-    cr_assert(await_goal(&three, 10 * CLUSTER_S));
+    const struct goal all = {.cluster = cluster, .places = {0, 1, 2, 3, 4}, .count = count};
+    cr_assert(await_goal(&all, 10 * CLUSTER_S));
     return cluster;
 }
 
 Test(node_member, a_removal_waits_for_the_connection_to_a_voter_that_is_up)
 {
-    struct cluster *cluster = grown();
+    struct cluster *cluster = grown(3);
     struct node_change_report report = remove_while_connecting(cluster, true);
     cr_assert_null(report.refusal, "the dry run: %s", report.refusal);
     report = remove_while_connecting(cluster, false);
@@ -447,7 +447,7 @@ Test(node_member, a_removal_waits_for_the_connection_to_a_voter_that_is_up)
 
 Test(node_member, keeping_a_member_waits_for_the_connection_to_it)
 {
-    struct cluster *cluster = grown();
+    struct cluster *cluster = grown(3);
     struct site *first = &cluster->sites[0], *kept = &cluster->sites[1];
     cluster->sites[2].holds_log = true; /* The removal cannot end without this node. */
     cr_assert(change(first, NODE_CHANGE_REMOVE, kept, false).is_changed);
@@ -463,10 +463,29 @@ Test(node_member, keeping_a_member_waits_for_the_connection_to_it)
     cluster_destroy(cluster);
 }
 
+/* Only nodes 0 and 2 would remain of four voters. */
+Test(node_member, a_voter_that_is_up_is_needed_before_it_has_connected)
+{
+    struct cluster *cluster = grown(5);
+    site_kill(&cluster->sites[3]);
+    site_kill(&cluster->sites[4]);
+
+    struct request request;
+    cluster_cut(cluster, 1, 2);
+    request_start(&request, &cluster->sites[2], NODE_CHANGE_REMOVE, &cluster->sites[1], false);
+    cluster_pass(cluster, 500 * CLUSTER_MS);
+    cluster_heal(cluster);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, request_is_over, &request), "it hangs");
+    cr_assert_eq(request.err, TL_OK, "%s", tl_err_text(request.err));
+    cr_assert_not(request.change.report.is_changed);
+    cr_assert_str_eq(request.change.report.refusal_code, "would_lose_quorum");
+    cluster_destroy(cluster);
+}
+
 /* The deadline comes before the voter counts as down. */
 Test(node_member, a_removal_is_refused_in_time_if_the_connection_does_not_come)
 {
-    struct cluster *cluster = grown();
+    struct cluster *cluster = grown(3);
     struct site *last = &cluster->sites[2];
     struct node_change removal = {.kind = NODE_CHANGE_REMOVE,
                                   .deadline_ns = cluster->now_ns + 810 * CLUSTER_MS};
