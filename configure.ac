@@ -8,11 +8,13 @@ dnl The system's default compiler may be too old, while it has a newer one, or t
 AS_IF([test -z "$CC$host_alias"], [CC=$("$srcdir/scripts/fetch-gcc" --find)])
 AC_PROG_CC([gcc-16 gcc cc])
 AC_USE_SYSTEM_EXTENSIONS
+AC_PROG_CPP
 AC_MSG_CHECKING([for GCC 16 or clang 22])
 AC_PREPROC_IFELSE([AC_LANG_SOURCE([[#if __GNUC__ < 16 && __clang_major__ < 22
 #error
 #endif]])], [AC_MSG_RESULT([yes])],
-    [AC_MSG_ERROR([$CC is too old; GCC 16 or clang 22 is required. Name one in CC. Or, on Debian and Ubuntu,
+    [AC_MSG_RESULT([no])
+     AC_MSG_ERROR([$CC is too old; GCC 16 or clang 22 is required. Name one in CC. Or, on Debian and Ubuntu,
 run $srcdir/scripts/fetch-gcc, which fetches a private copy, and then run configure without CC.])])
 AM_PROG_AR
 AC_PROG_RANLIB

@@ -30,6 +30,30 @@ def test_configure_refuses_an_old_compiler(tmp_path):
     assert "GCC 16" in done.stderr and f"run {ROOT}/scripts/fetch-gcc" in done.stderr, done
 
 
+@pytest.mark.needs("autoreconf", "make")
+def test_a_build_directory_follows_the_variable_cc(tmp_path):
+    """A project of one file stands in for the sources, because their configure takes long."""
+    shutil.copytree(f"{ROOT}/scripts", tmp_path / "scripts")
+    (tmp_path / "configure.ac").write_text(
+        "AC_INIT([word], [1])\nAM_INIT_AUTOMAKE([foreign])\nAC_PROG_CC\n"
+        "AC_CONFIG_FILES([Makefile])\nAC_OUTPUT\n"
+    )
+    (tmp_path / "Makefile.am").write_text("bin_PROGRAMS = word\n")
+    (tmp_path / "word.c").write_text("int main(void) { return CODE; }\n")
+
+    def build(code):
+        command = [tmp_path / "scripts/build", "build", "--with-h2o=system"]
+        variables = {**os.environ, "CC": f"cc -DCODE={code}", "TARGETS": "all"}
+        done = subprocess.run(command, env=variables, capture_output=True, text=True)
+        assert done.returncode == 0, done
+        assert subprocess.call(tmp_path / "build/word") == code
+        return done.stderr
+
+    build(3)
+    assert "configuring it again" not in build(3)
+    assert "another value of CC" in build(4)
+
+
 class Checkout:
     """A copy of the scripts, which a user without root runs on a machine without GCC 16."""
 
