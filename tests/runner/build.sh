@@ -2,7 +2,7 @@
 # build.sh - makes the builds that the tests use. $WERROR is empty or -Werror.
 #
 # build.sh optimized | asan | tsan
-# build.sh unit DIRECTORY
+# build.sh unit DIRECTORY [PROGRAM...]
 set -euo pipefail
 
 # Runs a command that compiles in a directory. With -Werror, the objects that other commands have compiled since the last
@@ -38,7 +38,8 @@ asan) # The code without inner loops runs for less time than optimizing it would
 tsan)
     TARGETS='system-test-needs tests/unit/test_view_threads' build_with_sanitizers build-tsan thread ;;
 unit) # Optimizing the unit tests takes longer than running them. The code that they test was built before.
-    command=(make -s -k -j"$(nproc)" -C "$2" CFLAGS="-g1 -O0 $WERROR" unit-tests)
+    programs=("${@:3}")
+    command=(make -s -k -j"$(nproc)" -C "$2" CFLAGS="-g1 -O0 $WERROR" "${programs[@]:-unit-tests}")
     if [[ $2 == build ]]; then compile build "${command[@]}"; else "${command[@]}"; fi ;;
-*) echo "usage: build.sh optimized | asan | tsan | unit DIRECTORY" >&2 && exit 2 ;;
+*) echo "usage: build.sh optimized | asan | tsan | unit DIRECTORY [PROGRAM...]" >&2 && exit 2 ;;
 esac

@@ -78,7 +78,8 @@ def unit_steps(prefix, directory, is_heavy):
         # Criterion starts a session for each test, and Linux divides the CPU time equally among
         # sessions (see "autogroup" in sched(7)). So unit tests cannot run in idle time.
         step = f"{prefix}-heavy-{name}" if is_heavy else f"{prefix}-{name}"
-        steps[name] = Step(step, command, HALF, (f"build-{prefix}",))
+        build = "build-asan-node" if (prefix, name) == ("asan-unit", "node") else f"build-{prefix}"
+        steps[name] = Step(step, command, HALF, (build,))
     return steps
 
 
@@ -90,11 +91,6 @@ def asan_system(name, files, options):
     """Returns a step that runs system tests with the programs of the build for AddressSanitizer."""
     command = "builddir=build-asan " + pytest(files, f"-n auto {options}")
     return Step(name, command, after=("build-asan",))
-
-
-def asan_random(name, first, count):
-    command = f"cd build-asan; ./trilith-random --seed {first} --seeds {count}"
-    return Step(name, command, IDLE, ("build-asan",))
 
 
 def have_archive_scripts_changed():
@@ -163,9 +159,11 @@ FIRST = [
     Step("first-tier", pytest(" ".join(files_of_tier(1)), "--tier 1 -n auto"), HALF),
 ]
 OPTIMIZED_UNIT = unit_steps("unit", "build", is_heavy=False)
+# Only `--long` needs the unit tests of the node under AddressSanitizer.
+ASAN_PROGRAMS = " ".join(f"tests/unit/test_{name}" for name in UNIT_TESTS if name != "node")
 ASAN_BUILDS = [
     Step("build-asan", f"{BUILD} asan", IDLE),
-    Step("build-asan-unit", f"{BUILD} unit build-asan", IDLE, ("build-asan",)),
+    Step("build-asan-unit", f"{BUILD} unit build-asan {ASAN_PROGRAMS}", IDLE, ("build-asan",)),
 ]
 ASAN_UNIT = unit_steps("asan-unit", "build-asan", is_heavy=False)
 # Each year's release of black formats some lines differently.
@@ -210,7 +208,7 @@ SECOND = [
     asan_system(
         "asan-system",
         f"{BASIC_FILES} crash_points exits faults security_hostile shell",
-        "--tier 1,2,4 -k 'not (TestWithShards or membership_changes or before_the_switch or rebuild_survives)'",
+        "--tier 1,2,4 -k 'not (TestWithShards or membership_changes or the_switch or rebuild_survives)'",
     ),
     Step("cost", if_installed("valgrind") + "make -s -C build bench/lockstep; bench/cost.py", HALF),
     Step(
@@ -223,11 +221,10 @@ SECOND = [
     *(step for name, step in ASAN_UNIT.items() if name != "node"),
     Step("fuzz-corpus", "cd build-asan; ../tests/fuzz/run.py --replay", HALF, ("build-asan-unit",)),
     simulator("sim-mixed", mixed=40),
-    simulator("sim-tablets", transactions=1, contention=1, zones=1, lasting=1, exchange=1),
+    simulator("sim-tablets", transactions=1, contention=1, lasting=1, exchange=1),
     simulator("sim-group", watches=8, expiry=8, restarts=8, learners=3, keys=2),
     simulator("sim-versions", versions=8),
     Step("random-versions", "cd build; ./trilith-random --versions --seed 1 --seeds 8", IDLE),
-    asan_random("asan-random", 1001, 3),
     Step("old-pages", "cd build; ./trilith-random --queue --seed 2 --old-pages 32768", IDLE),
     Step("patches", "tests/planted/run.py --check", IDLE),
     Step("shellcheck", if_installed("shellcheck") + "tests/lint/shellcheck.sh", IDLE),
@@ -248,6 +245,7 @@ SECOND = [
 LONG = [
     BUILD_OLD,
     *ASAN_BUILDS,
+    Step("build-asan-node", f"{BUILD} unit build-asan", IDLE, ("build-asan-unit",)),
     Step("build-tsan", f"{BUILD} tsan", IDLE),
     *ARCHIVE,
     Step("planted-sim", "tests/planted/run.py --detector sim", IDLE),
@@ -263,7 +261,12 @@ LONG = [
     ),
     Step("format-all", f"export FILES=all; tests/lint/format.sh; {BLACK}", IDLE),
     Step("model", "tests/model/check.py", IDLE),
-    asan_random("asan-more-random", 1004, 9),
+    Step(
+        "asan-random",
+        "cd build-asan; ./trilith-random --seed 1001 --seeds 12",
+        IDLE,
+        ("build-asan",),
+    ),
     Step("random-counters", "cd build; ./trilith-random --versions --seed 9 --seeds 206", IDLE),
     Step(
         "sim-coverage",

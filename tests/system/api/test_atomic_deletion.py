@@ -48,6 +48,7 @@ def test_the_largest_number_of_keys_is_deleted_in_one_revision(cluster):
     assert [json.loads(line).get("keys") for line in listed.splitlines()][0] == KEYS_MAX
 
 
+@pytest.mark.tier(3)
 def test_the_events_of_a_deletion_may_fill_a_revision_and_keep_all_previous_rows(new_cluster):
     [node] = new_cluster(1).nodes
     keys = [f"k/{i:02}".encode() for i in range(16)]

@@ -438,7 +438,6 @@ class TestOpenCluster:
             yield other
 
     @pytest.mark.tier(3)
-    @pytest.mark.sample("uploads", "ambiguous")
     @pytest.mark.parametrize("attack", ATTACKS)
     def test_other_clients_are_served(self, cluster, other, settings, seed, attack):
         name = attack.__name__
@@ -464,6 +463,7 @@ class TestOpenCluster:
             assert cluster.leader().get("smuggled").status == 404
 
 
+@pytest.mark.tier(3)
 def test_escapes_stay_within_the_client_memory_with_shards(settings, seed):
     """With shards, pages are merged and rows are fetched from other nodes."""
     with small_cluster(4, ["--shards", "2"]) as cluster, Memory(cluster) as memory:

@@ -452,6 +452,7 @@ def incomplete_bodies(client):
             client.sync()
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize(
     "window, attack",
     [

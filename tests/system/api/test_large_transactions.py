@@ -66,6 +66,7 @@ def assert_refused(response, status, code, text):
     assert (error["code"], error["outcome"]) == (code, "not_executed") and text in error["message"]
 
 
+@pytest.mark.tier(3)
 def test_all_three_lists_may_be_full(cluster, keys):
     absent = [{"key": key, "exists": False} for key in keys]
     puts = [{"op": "put", "key": key, "value": key} for key in keys]

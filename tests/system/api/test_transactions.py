@@ -133,6 +133,7 @@ class Contender(Worker):
         return True
 
 
+@pytest.mark.tier(3)
 def test_all_contending_clients_make_progress(cluster, seed):
     """64 clients transfer among 4 accounts, and a plain writer increments one of them."""
     node = cluster.nodes[0]
@@ -155,6 +156,7 @@ def test_all_contending_clients_make_progress(cluster, seed):
     assert sum(each.metrics()["trilith_lock_waits_total"] for each in cluster.nodes) > 0
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("mode", ["transfer", "tagged-transfer"])
 def test_the_benchmark_makes_transfers(cluster, mode):
     command = [program("trilith-bench"), "-t", cluster.nodes[0].address, "-m", mode]

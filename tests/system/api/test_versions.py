@@ -216,7 +216,6 @@ def test_many_keys_are_adopted_purged_and_released(new_cluster, options):
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("single")
 @layouts
 def test_versions_outlast_other_traffic_a_crash_and_a_lost_disk(new_cluster, options):
     cluster = new_cluster(3, [*options, "--history", "16MiB", "--log-retain", "0"])

@@ -441,6 +441,7 @@ class TestExpiry:
                 assert is_expired and seconds >= ttl, expired
                 at_most("the delay of an expiry", seconds - ttl, 1.1, " s")
 
+    @pytest.mark.tier(3)
     def test_a_key_expires_although_all_nodes_restart_within_each_ttl(self, cluster):
         began = time.monotonic()
         write(cluster, "PUT", "/v1/kv/long?ttl=4", "")

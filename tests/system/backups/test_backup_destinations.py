@@ -214,6 +214,7 @@ def test_forged_backups_are_refused(site):
     assert restored_value(site, BACKUP_PUBLIC_KEYS="both.pub") == "second key"
 
 
+@pytest.mark.tier(3)
 def test_new_settings_do_not_lose_the_protection_silently(site, new_cluster):
     """Replaces a cluster and its backup.conf, as after the loss of all machines."""
     signing = site.create_signing_key("signing")

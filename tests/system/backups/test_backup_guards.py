@@ -210,6 +210,7 @@ def test_a_restored_cluster_continues_at_the_destination(site):
 # ---- times ----
 
 
+@pytest.mark.tier(3)
 def test_only_absolute_times_are_restored(site):
     for time in "14s ago", "20260105 s ago", "now", "14:30", "today 0:00 UTC", "yesterday 14:30":
         for verb in ["restore"], ["recover", "--without-data"]:

@@ -115,6 +115,7 @@ def test_wrong_settings_are_reported_early(site):
     assert site.node.metrics()["trilith_backup_snapshots_total"] == 0
 
 
+@pytest.mark.tier(3)
 def test_only_one_of_several_runs_stores_a_backup(site):
     processes = [site.start("archive", "run") for _ in range(3)]
     outputs = [*map(finish, processes), finish(site.start("archive", "run"))]
@@ -206,6 +207,7 @@ def test_a_failed_backup_changes_nothing(site):
     expect_alert(site.node.metrics(), True)
 
 
+@pytest.mark.tier(3)
 def test_another_run_takes_over_from_a_killed_run(site):
     """Checks that the partial upload of a killed backup gets no manifest, and is deleted once the
     claim has expired."""

@@ -278,6 +278,7 @@ def test_three_commands_recover_from_a_total_loss():
         assert values(others[0]) == {"large": LARGE}
 
 
+@pytest.mark.tier(3)
 def test_the_kept_files_suffice_for_a_restore():
     with new_site() as site:
         node, archiver, machine = site.node, begin_archive(site), Machine(site.node)

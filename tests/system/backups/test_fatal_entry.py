@@ -148,6 +148,7 @@ def check_options(node, index):
     expect(2, "needs --dir", [], "backup", "--stop-before", "1:5", "-")
 
 
+@pytest.mark.tier(3)
 def test_the_data_survives_a_fatal_entry_in_group_0():
     with poisoned(1) as cluster:
         (node,) = cluster.nodes

@@ -92,6 +92,7 @@ def check_gap(site, before):
     assert site.restored(*until(before[1])) == before
 
 
+@pytest.mark.tier(3)
 def test_a_short_log_causes_a_gap(site):
     """The log is short only while no archiver runs, because any flush could otherwise cause another
     gap."""

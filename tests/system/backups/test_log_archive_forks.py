@@ -121,6 +121,7 @@ def test_the_backups_of_a_copy_displace_no_others(site, can_list):
         assert site.files() == with_manifests(*newest.values())
 
 
+@pytest.mark.tier(3)
 def test_two_spellings_of_a_destination_are_no_fork(site):
     """Each spelling has its own claim. The first archiver's segments are hidden from the second,
     which therefore stores the same entries, as it does between two of its listings."""

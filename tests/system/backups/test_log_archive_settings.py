@@ -68,6 +68,7 @@ def test_a_running_archiver_follows_its_settings_and_keys(site):
     check_protected(site, site.files() - before)
 
 
+@pytest.mark.tier(3)
 def test_the_archive_falls_behind_while_the_last_backup_has_other_recipients(site):
     site.settings["BACKUP_RECIPIENTS"] = site.create_identity("age.key")
     archiver = site.begin()
@@ -82,6 +83,7 @@ def test_the_archive_falls_behind_while_the_last_backup_has_other_recipients(sit
     site.wait_recorded(site.write("last", *IDENTITY)[1] - 1)
 
 
+@pytest.mark.tier(3)
 def test_nothing_is_stored_while_the_settings_are_defective(site):
     config = site.dir / "backup.conf"
     without_keys = config.read_bytes()

@@ -137,6 +137,7 @@ def test_points_and_changes_lead_to_the_state_before_a_deletion(site):
     assert site.restored("--at", name) == (before, point)
 
 
+@pytest.mark.tier(3)
 def test_verify_replays_without_a_cluster(site):
     site.back_up()
     archiver = site.begin()

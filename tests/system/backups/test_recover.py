@@ -93,6 +93,7 @@ def start_and_listen(node):
     return node.running
 
 
+@pytest.mark.tier(3)
 def test_a_refusal_changes_nothing(site, new_cluster):
     first, second, third = site.cluster.nodes
     before = contents(first.dir)
@@ -242,6 +243,7 @@ def test_a_kill_at_any_step_loses_nothing(site, settings, seed):
         assert outcome == "old" or contents(old) == contents(site.dir / "original")
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("length", [166, 1000, 3900])
 def test_a_directory_with_a_long_path_is_recovered(site, length):
     path = str(site.dir / f"long{length}")

@@ -97,6 +97,7 @@ def test_one_machine_is_recovered_and_the_others_join_it(site, machines):
     assert {row["key"] for row in others[0].rows("")} == {"early", "late"}
 
 
+@pytest.mark.tier(3)
 def test_only_the_named_sources_are_used(site, machines):
     first, second, third = machines
     assert "which are not read" in recover(site, first, "early.backup")

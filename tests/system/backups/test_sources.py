@@ -110,6 +110,7 @@ def refuse(site, *words, takes, **settings):
 # ---- the table of verbs and sources ----
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("source", SOURCES)
 def test_backup(site, source, tmp_path):
     words = "backup", *site.sources[source], tmp_path / "saved"

@@ -286,6 +286,7 @@ def test_status_shows_a_broken_link_and_no_lost_quorum(sharded):
     wait_output([asked], ["status"], 0, absent=["is broken"])
 
 
+@pytest.mark.tier(3)
 def test_can_stop_names_the_tablets_of_the_weak_shard(new_cluster):
     cluster = new_cluster(6, SHARDED)
     wait_output(cluster.nodes[:1], ["status"], 0, "Can lose 1 more node.")
@@ -306,6 +307,7 @@ def test_can_stop_names_the_tablets_of_the_weak_shard(new_cluster):
 # ---- tests with endpoints of several clusters ----
 
 
+@pytest.mark.tier(3)
 def test_endpoints_of_different_clusters_are_refused(new_cluster):
     cluster = new_cluster(3, start=False)
     a, b, c = nodes = cluster.nodes

@@ -131,6 +131,7 @@ def gateway(hidden):
         yield balancer
 
 
+@pytest.mark.tier(3)
 def test_each_member_is_reached_with_tls():
     with HiddenCluster(3, secured=True) as cluster, Balancer(cluster.nodes) as balancer:
         check_each_member_is_served_once(cluster, balancer)

@@ -71,6 +71,7 @@ def test_a_volume_delays_requests_and_keeps_their_data(tmp_path):
         assert time.monotonic() - began > 0.15
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs(*Volume.needs)
 def test_the_benchmark_reports_the_writes_to_a_volume(tmp_path):
     command = [sys.executable, f"{ROOT}/bench/compare.py", "--disk", "volume", "--iops", "500"]

@@ -216,6 +216,8 @@ def refused_options(*words, input=""):
     return set(re.findall(r"does not take (--[a-z0-9-]+)", done.stderr))
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("get k", "put k v", "sync d p/", "mirror p/ d", "members add a", "recover")
 @pytest.mark.parametrize("command", COMMANDS)
 def test_verb_gets_exactly_its_own_options(command, options, cluster, monkeypatch):
     monkeypatch.chdir(cluster.dir)

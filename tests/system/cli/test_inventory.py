@@ -29,6 +29,7 @@ def grant(cluster, tag):
     return cluster.nodes[0].request("POST", f"/v1/leases?ttl=600&tag={tag}").json()["lease"]
 
 
+@pytest.mark.tier(3)
 def test_each_live_lease_is_listed_once_through_each_node(cluster):
     assert cluster.run("lease", "list") == ""
     # One lease has more keys than a page examines, and the others follow it in its tablet.

@@ -239,6 +239,7 @@ def test_watch_does_not_resume_in_another_cluster():
         cluster.run("watch", "--since", since, code=1, message="wrong_cluster")
 
 
+@pytest.mark.tier(3)
 def test_locks_work_while_idempotency_records_are_full():
     """Checks that locks and leases still work while requests with an Idempotency-Key have used up
     their share of the idempotency records."""

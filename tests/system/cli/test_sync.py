@@ -286,6 +286,7 @@ def test_content_type_stays_unless_the_source_has_another(keys, tmp_path):
     assert keys.get("a").headers["Content-Type"] == kind
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("tag", ["", "{tag}"])
 def test_500_changed_files_take_one_transaction(keys, tmp_path, tag):
     keys.text = tag + keys.text

@@ -104,11 +104,13 @@ def check_versions(nodes):
     expect(3, "no deletion in this range\n", nodes, "history", "--prefix", "absent/")
 
 
+@pytest.mark.tier(3)
 def test_manual_recovers_deleted_keys(cluster):
     follow_page(cluster)
     check_versions(cluster.nodes)
 
 
+@pytest.mark.tier(3)
 def test_export_reads_only_an_intact_backup(cluster):
     store(cluster.nodes, {f"shop/{i}": {"value": str(i)} for i in range(5)})
     expect(0, "", cluster.nodes, "delete", "shop/0")

@@ -73,11 +73,13 @@ def test_interface_and_documented_code_work(library, new_cluster, tmp_path, opti
     run_node(library.project, "cluster.test.js", env=env)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("namespaces")
 def test_mirror_leaves_a_hanging_address_of_a_name(library):
     check_addresses([*library.command("discovery"), "follow"])
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("namespaces")
 def test_mirror_outlasts_a_new_token_and_a_new_secret(library):
     check_rotation([*library.command("discovery"), "follow"])

@@ -94,6 +94,7 @@ def test_mirror_leaves_a_hanging_address_of_a_name(library):
     check_addresses([*library.command("discovery"), "follow"])
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("namespaces")
 def test_mirror_outlasts_a_new_token_and_a_new_secret(library):
     check_rotation([*library.command("discovery"), "follow"])
@@ -105,6 +106,7 @@ def test_certificates_are_judged_as_by_other_clients(library, tmp_path):
     check_certificates(tmp_path, library.command("certificates"))
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("namespaces")
 def test_the_certificate_of_a_node_is_accepted_for_its_names(library, tmp_path):
     check_node_certificates(tmp_path, library.command("certificates"))

@@ -263,6 +263,7 @@ def test_all_pages_of_a_scan_show_one_state(command, options):
         assert scene.run("pages") == ["1100", "1101"]
 
 
+@pytest.mark.tier(3)
 def test_mirrors_and_scans_show_whole_transactions(command):
     with Scene(command, ["--shards", "1"]) as scene:
         scene.fill("account/", 10)
@@ -288,6 +289,7 @@ def test_mirrors_share_checkpoints(command, options):
         assert requests.count(b"/v1/checkpoints") in (range(2, 25) if options else [0])
 
 
+@pytest.mark.tier(3)
 def test_a_node_of_another_cluster_is_passed_over(command):
     with Scene(command, [], 3) as scene, Cluster(1) as other:
         first, second = scene.cluster.followers()

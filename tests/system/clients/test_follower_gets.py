@@ -113,7 +113,6 @@ def wait_followers_tried(cluster: Cluster) -> None:
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("c-kill")
 @pytest.mark.parametrize("fault", FAULTS)
 def test_library_outlasts_a_failed_follower(
     readers: list[Any], cluster: Cluster, fault: Fault
@@ -226,6 +225,7 @@ def test_bench_avoids_a_frozen_follower(cluster: Cluster) -> None:
         result_of(bench)
 
 
+@pytest.mark.tier(3)
 def test_bench_outlasts_a_damaged_follower(cluster: Cluster) -> None:
     result_of(start_bench(cluster, "--fill"))
     cluster.wait_flushed()

@@ -156,6 +156,7 @@ def test_an_empty_cluster_gives_an_empty_etcd(new_cluster):
         assert etcd.must("put", key=b"first")["header"]["revision"] == 3
 
 
+@pytest.mark.tier(3)
 def test_an_older_source_gets_a_higher_revision(new_cluster):
     """Exports a file, a pipe and a directory, and then a running etcd, which is not older."""
     cluster = new_cluster(1)
@@ -305,6 +306,7 @@ def test_a_write_during_the_export_fails_it(new_cluster):
         refused(cluster, 1, "stop the programs", nodes=[proxy])
 
 
+@pytest.mark.tier(3)
 def test_unsuitable_sources_are_refused(new_cluster):
     cluster = new_cluster(1)
     node, path = cluster.leader(), os.path.join(cluster.dir, "backup")

@@ -38,6 +38,7 @@ def node(new_cluster):
     return node
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("kind", OPENERS)
 def test_a_steady_reader_gets_the_event_on_all_streams(node, kind):
     with Grpc(node) as client:

@@ -163,6 +163,7 @@ def test_a_refused_range_is_a_sign_and_a_whole_list_is_not():
         assert "read" in history_reasons(node)
 
 
+@pytest.mark.tier(3)
 def test_reads_wait_for_the_backfill():
     with limited_cluster(3, 2 * GIB) as cluster:
         node, *peers = cluster.nodes

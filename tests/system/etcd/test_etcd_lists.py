@@ -307,6 +307,7 @@ def test_clients_that_read_nothing_or_a_byte_a_second_lose_their_lists(new_clust
 # ---- failures ----
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("cause", ["compact", "history", "token"])
 def test_an_interrupted_list_fails(new_cluster, cause):
     [node] = new_cluster(1, ["--history", "16MiB"], secured=True).nodes

@@ -85,6 +85,7 @@ def intercepting(etcd, action):
     assert not actions, "the backup has asked for no second page"
 
 
+@pytest.mark.tier(3)
 def test_keys_and_leases_arrive_unchanged(new_cluster):
     """Every revision of etcd is compacted afterwards, and oversized rows fail the backup."""
     cluster = new_cluster(1)

@@ -47,6 +47,7 @@ def checked_pages(clients, keys, value, revision):
         yield
 
 
+@pytest.mark.tier(3)
 def test_a_list_whose_changed_rows_exceed_the_client_memory(new_cluster, seed):
     [node] = new_cluster(1, ["--history", "256MiB", "--client-memory", "32MiB"]).nodes
     generator = random.Random(seed)

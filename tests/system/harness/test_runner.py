@@ -172,6 +172,7 @@ def test_the_long_tests_resume_on_the_same_sources(repository):
         assert script("test --long", 0) == everything
 
 
+@pytest.mark.tier(3)
 def test_nothing_runs_unless_the_preconditions_hold(repository):
     repository.pass_tests()
     assert not repository.script("release", 1, "Debian 12 is required", GLIBC="2.41")

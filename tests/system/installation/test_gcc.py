@@ -30,6 +30,7 @@ def test_configure_refuses_an_old_compiler(tmp_path):
     assert "GCC 16" in done.stderr and f"run {ROOT}/scripts/fetch-gcc" in done.stderr, done
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("autoreconf", "make")
 def test_a_build_directory_follows_the_variable_cc(tmp_path):
     """A project of one file stands in for the sources, because their configure takes long."""
@@ -90,6 +91,7 @@ def checkout():
         yield Checkout(Path(home))
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("apt-get")
 def test_a_failed_fetch_leaves_no_compiler(checkout):
     text = checkout.run("scripts/fetch-gcc", code=1, MIRROR="file:/absent")

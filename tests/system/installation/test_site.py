@@ -101,6 +101,7 @@ def browser(url):
         yield browser
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("browser")
 def test_code_is_highlighted_and_only_its_commands_are_copied(browser):
     assert '"succeeded"' in browser.texts(".highlight .nt")

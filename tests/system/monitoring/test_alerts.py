@@ -269,6 +269,7 @@ def test_the_documented_configuration_is_valid(tmp_path):
     run("promtool", "check", "config", path)
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("options", [[], ["--shards", "2"]], ids=["one_group", "shards"])
 def test_promtool_accepts_the_metrics(new_cluster, options):
     for node in new_cluster(4, ["--enable-fault-injection", *options]).nodes:

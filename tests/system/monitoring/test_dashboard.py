@@ -97,6 +97,7 @@ def test_accessibility_is_checked(browser):
 # ---- the state of new, sharded and failing clusters ----
 
 
+@pytest.mark.tier(3)
 def test_a_cluster_is_shown_while_it_forms(browser, new_cluster):
     cluster = new_cluster(3, start=False)
     node = cluster.nodes[0].start()
@@ -123,6 +124,7 @@ def test_a_cluster_is_shown_while_it_forms(browser, new_cluster):
     )
 
 
+@pytest.mark.tier(3)
 def test_a_lost_quorum_is_shown(browser, new_cluster):
     cluster = new_cluster(5, NODE_OPTIONS)
     browser.visit(f"http://{cluster.nodes[0].address}/")
@@ -515,6 +517,7 @@ def test_a_healthy_cluster_is_shown(browser, cluster):
     browser.inspect("healthy")
 
 
+@pytest.mark.tier(3)
 def test_the_state_is_consistent_under_load(browser, cluster):
     """Checks that the dashboard shows a consistent state under load, although the nodes report at
     different instants."""
@@ -556,6 +559,7 @@ def test_the_state_is_consistent_under_load(browser, cluster):
     browser.inspect("after-load")
 
 
+@pytest.mark.tier(3)
 def test_a_killed_leader_and_the_election_are_shown(browser, cluster):
     own = cluster.nodes[0]
     victim = next(node for node in cluster.followers() if node is not own)

@@ -79,6 +79,7 @@ def close_dialog(browser, button):
 # ---- the opened key ----
 
 
+@pytest.mark.tier(3)
 def test_a_key_is_read_again_after_a_visit_to_another_view(browser, node):
     assert node.put("away", "granite").status == 201
     open_keys(browser, node)
@@ -193,6 +194,7 @@ def test_a_forbidden_key_has_empty_fields_and_the_token_is_named(browser, new_cl
     assert browser.run("return location.hash") == "#keys?prefix="
 
 
+@pytest.mark.tier(3)
 def test_unsaved_text_is_dropped_only_on_request(browser, node):
     for name in ("one", "two"):
         assert node.put(f"draft/{name}", name).status == 201
@@ -245,6 +247,7 @@ def test_unsaved_text_is_neither_lost_nor_written_in_another_cluster(browser, ne
 # ---- names, places and values ----
 
 
+@pytest.mark.tier(3)
 def test_the_url_keeps_the_folder_and_the_key(browser, node):
     key = "a b&c+%41/größe#1?".encode() + b"\xff"
     assert node.put(quote(key, safe=""), "granite").status == 201
@@ -303,6 +306,7 @@ def test_a_binary_value_is_downloaded(browser, node, tmp_path):
     browser.inspect("binary")
 
 
+@pytest.mark.tier(3)
 def test_the_keys_of_a_frozen_node_are_in_doubt(browser, new_cluster):
     node = new_cluster(1).nodes[0]
     assert node.put("stone", "granite").status == 201
@@ -317,6 +321,7 @@ def test_the_keys_of_a_frozen_node_are_in_doubt(browser, new_cluster):
     browser.wait_until("#doubt", lambda texts: not any(texts), "a confirmation")
 
 
+@pytest.mark.tier(3)
 def test_the_retries_of_the_view_are_not_errors_of_the_cluster(browser, new_cluster):
     cluster = new_cluster(3, ["--request-timeout", "1s"])
     own, *others = cluster.nodes
@@ -411,6 +416,7 @@ def test_a_write_is_reported_even_if_the_read_after_it_fails(browser, node, prox
     assert node.get("flaky").body == b"slate"
 
 
+@pytest.mark.tier(3)
 @pytest.mark.parametrize("status", [200, 500, 504])
 def test_a_response_of_the_proxy_leaves_the_outcome_unknown(browser, proxy, status):
     proxy.rule = lambda method: status if method == "PUT" else None

@@ -214,6 +214,7 @@ def test_a_node_with_an_emptied_disk_is_a_warning(browser, new_cluster):
     browser.wait_healthy()
 
 
+@pytest.mark.tier(3)
 def test_the_map_has_no_replicas_on_a_replaced_node(browser, new_cluster):
     cluster = new_cluster(4, [*NODE_OPTIONS, "--shards", "1", "--replace-after", "5s"])
     own, *_, victim = cluster.nodes
@@ -260,7 +261,6 @@ def test_a_cluster_without_a_first_leader_is_forming(browser, new_cluster):
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("one")
 @pytest.mark.parametrize("count, options", [(4, []), (7, ["--shards", "2"])], ids=["one", "shards"])
 def test_a_removed_node_says_so(browser, new_cluster, count, options):
     """The node learns of its removal after an election timeout. This one spans several polls."""

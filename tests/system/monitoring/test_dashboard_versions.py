@@ -164,6 +164,7 @@ def test_a_deleted_key_is_put_back_unless_it_exists(browser, node):
     assert (stored.body, stored.headers["Content-Type"]) == (b"{}", "application/json")
 
 
+@pytest.mark.tier(3)
 def test_a_version_with_an_expiry_needs_a_new_one(browser, node):
     write(node, "cfg/lock", "permanent")
     assert node.put("cfg/lock?ttl=1", "holder").status == 200
@@ -190,6 +191,7 @@ def test_a_version_with_an_expiry_needs_a_new_one(browser, node):
     assert "Trilith-TTL" not in node.get("cfg/lock").headers
 
 
+@pytest.mark.tier(3)
 def test_each_kind_of_value_is_compared_or_explained(browser, node):
     many, others = ("".join(f"{n}{mark}\n" for n in range(30000)) for mark in "ab")
     values = "a\n", "a", many, others, many.replace("00a\n", "00c\n"), "x" * 300000, "a\n"

@@ -134,6 +134,7 @@ def running_prometheus(directory, jobs):
             process.kill()
 
 
+@pytest.mark.tier(3)
 @pytest.mark.needs("prometheus", "py:hpack")
 def test_prometheus_scrapes_both_ways_and_etcds_queries_have_results(new_cluster, tmp_path):
     ca = Certificate(tmp_path, "ca")

@@ -212,6 +212,7 @@ class TestDialect:
     def test_node_with_an_empty_disk_returns_to_its_place(self, store, client):
         replace_disk(store, client)
 
+    @pytest.mark.tier(3)
     def test_reconnected_node_accepts_newer_metadata(self, store, client):
         for node in store.nodes:
             cut_off(store, client, node)

@@ -154,7 +154,6 @@ def start_for_rotation(cluster):
 
 
 @pytest.mark.tier(3)
-@pytest.mark.sample("one_group")
 @with_and_without_shards
 def test_no_write_fails_while_the_secret_is_replaced(new_cluster, count, options):
     cluster = new_cluster(count, options=options, secured=True, start=False)
@@ -230,6 +229,7 @@ def test_a_rotation_survives_a_crash_of_the_leader(new_cluster):
     cluster.wait_equal()
 
 
+@pytest.mark.tier(3)
 def test_a_node_with_a_deleted_secret_is_disconnected(new_cluster):
     """Checks that a node whose only secret was removed from the other nodes is disconnected and
     receives no more writes."""

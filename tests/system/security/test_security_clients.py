@@ -825,6 +825,7 @@ def test_the_secure_demo_prints_commands_that_work(tmp_path):
     assert os.listdir(parent) == []
 
 
+@pytest.mark.tier(3)
 def test_a_watch_tries_each_address_of_a_name():
     check_addresses([program("trilith"), "watch", "--prefix", "services/"])
 

@@ -109,6 +109,7 @@ def without_one(store, partition):
         store.wait_ready()
 
 
+@pytest.mark.tier(3)
 def test_a_write_is_read_on_another_replica_at_once(network):
     with Partitions(network, 6, 3) as store:
         for partition, members in enumerate(store.partitions):
@@ -206,6 +207,7 @@ def is_flushed(cluster):
     )
 
 
+@pytest.mark.tier(3)
 def test_idle_tablets_cost_little(new_cluster):
     """Measures the CPU time of three idle nodes with --replicas 2, where every node has a replica
     of every tablet."""

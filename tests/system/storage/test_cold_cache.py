@@ -219,6 +219,7 @@ def test_gets_read_few_pages(table, query):
     gets(table, query)
 
 
+@pytest.mark.tier(3)
 @plain_only
 def test_etcd_gets_read_few_pages(table):
     def get(node, key):
@@ -434,6 +435,7 @@ def test_a_range_deletion_is_prefetched(table):
     table.each(table.get, keys[::50] + table.sample(100))
 
 
+@pytest.mark.tier(3)
 @plain_only
 def test_prefetching_resumes_after_idling(table):
     """A node that has not read from its disk for a while stops prefetching, and resumes at the

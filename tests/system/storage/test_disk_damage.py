@@ -130,6 +130,7 @@ def test_a_scrub_rewrites_damaged_pages_from_the_cache(chance, count):
             assert (status["tables_damaged"], status["logs_damaged"]) == (0, 0), status
 
 
+@pytest.mark.tier(3)
 def test_an_outdated_leaf_is_never_served(chance):
     """Replaces a leaf of the leader's table by its previous version, as after a lost write."""
     with cluster_on_disks(3, chance) as (cluster, rows):

@@ -92,6 +92,7 @@ def scrub(node):
     return done.returncode, done.stdout
 
 
+@pytest.mark.tier(3)
 def test_an_empty_node_catches_up_from_damaged_logs(cluster):
     fill(cluster)
     # The restart removes old log entries from memory, so that they must be read from disk.

@@ -99,6 +99,7 @@ def restart(cluster):
     cluster.wait_ready()
 
 
+@pytest.mark.tier(3)
 def test_a_flush_that_fails_in_place_rebuilds_the_table(new_cluster, options):
     """The flush of the long keys fails in place, on all nodes and in `backup --dir`."""
     cluster = new_cluster(3, options)
@@ -183,6 +184,7 @@ def test_a_rebuild_waits_for_free_space(new_cluster, options):
     rows.check_nodes()
 
 
+@pytest.mark.tier(3)
 def test_a_restart_rebuilds_a_log_whose_split_failed(new_cluster, options):
     """A split fails in the logs of all nodes, which is possible with large pages. A restart
     replaces the files."""

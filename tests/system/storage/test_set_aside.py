@@ -50,6 +50,7 @@ def test_a_node_rejoins_through_the_addresses_in_its_marker(cluster):
     heals(cluster, node)
 
 
+@pytest.mark.tier(3)
 def test_a_damaged_table_of_group_0_needs_only_one_start(new_cluster):
     cluster = new_cluster(4, options=["--shards", "2"])
     fill(cluster)

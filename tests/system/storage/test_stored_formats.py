@@ -317,7 +317,7 @@ def test_the_log_archive_of_an_older_build_is_restored_whole(commit, kind, tmp_p
     assert rows == json.loads((tmp_path / kind / "archived.json").read_text())
 
 
-@pytest.mark.tier(2)
+@pytest.mark.tier(3)
 @pytest.mark.needs("history")
 def test_a_cluster_that_skipped_the_last_mark_is_upgraded(settings, tmp_path):
     """The nodes run the previous version, but the cluster has the format before that version's."""
