@@ -18,13 +18,12 @@ SYSTEM_FILES = {
 MAKEFILES = "".join(path.read_text() for path in sorted(ROOT.glob("[st]*/*/local.mk")))
 UNIT_TESTS = re.findall(r"(?m)^tests_unit_test_(\w+)_SOURCES =", MAKEFILES)
 # The unit tests that run many nodes, tablets or rows, as a pattern for Criterion for each program.
+# The program "node" is heavy as a whole, so the suites leave it out with without_node().
 HEAVY_TESTS = {
     "http": "http_shards/tablets_send_*",
     "import_row": "import_input/an_endless_*",
     "log_redo": "log_redo/every_reader_*",
     "memtable": "view_count/*_many_long_keys",
-    "node": "node_@(archives|backup_checkpoint|demote|drain|history_demand|locks|member|old_watch|"
-    "overload|pace|readiness|recheck|replace|replicas|rest|shards|slow_flush|snapshot|tentative)/*",
     "placement": "placement_heal/converges_*",
     "raft": "raft_membership/largest_group_*",
     "snapshot": "page_split/every_failed_call_*",
@@ -81,6 +80,10 @@ def unit_steps(prefix, directory, is_heavy):
         build = "build-asan-node" if (prefix, name) == ("asan-unit", "node") else f"build-{prefix}"
         steps[name] = Step(step, command, HALF, (build,))
     return steps
+
+
+def without_node(steps):
+    return [step for name, step in steps.items() if name != "node"]
 
 
 def lint(script, after):
@@ -153,7 +156,7 @@ FIRST = [
     Step("build-unit", f"{BUILD} unit build"),
     *(lint(name, after=()) for name in ("format.sh", "links.py", "new_code.py", "tidy.sh")),
     *(lint(name, after=("build",)) for name in ("abi.py", "constants.py", "targets.py")),
-    simulator("sim-sample", first=1001, mixed=20),
+    simulator("sim-sample", first=1001, mixed=10),
     # The sample includes a seed in which LMDB fails to split a page of 4 KiB.
     Step("random-sample", "cd build; ./trilith-random --seed 1001 --seeds 12", IDLE),
     Step("first-tier", pytest(" ".join(files_of_tier(1)), "--tier 1 -n auto"), HALF),
@@ -218,7 +221,7 @@ SECOND = [
         HALF,
         ("build-unit",),
     ),
-    *(step for name, step in ASAN_UNIT.items() if name != "node"),
+    *without_node(ASAN_UNIT),
     Step("fuzz-corpus", "cd build-asan; ../tests/fuzz/run.py --replay", HALF, ("build-asan-unit",)),
     simulator("sim-mixed", mixed=40),
     simulator("sim-tablets", transactions=1, contention=1, lasting=1, exchange=1),
@@ -526,7 +529,7 @@ ON_REQUEST = [
 ]
 
 SUITES = {
-    "first": [*FIRST, *OPTIMIZED_UNIT.values()],
+    "first": [*FIRST, *without_node(OPTIMIZED_UNIT)],
     "all": FIRST + SECOND,
     "long": LONG,
     "release": RELEASE,

@@ -29,7 +29,7 @@ from lib.backups import (
 from lib.cluster import wait_for
 from lib.load import Load
 
-pytestmark = [pytest.mark.tier(1), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 def test_the_longest_log_has_all_acknowledged_writes():

@@ -76,6 +76,7 @@ def assert_is_parsed(words, directory):
     assert done.returncode >= 0 and "--help'" not in done.stderr, done
 
 
+@pytest.mark.tier(2)
 def test_each_verb_and_action_has_a_valid_example(tmp_path):
     rows = re.findall(r"(?m)^  ([a-z]+(?: [a-z][\w-]*)?)", offline("help", "all"))
     verbs = {row.split()[0] for row in rows}

@@ -9,8 +9,6 @@ from lib.cluster import Cluster, program
 from lib.memory import history_reasons
 from lib.watches import MIB, write
 
-pytestmark = pytest.mark.tier(1)
-
 # The output of a page is larger than a pipe, so a command cannot finish before it is read.
 KEYS = [f"account/{number:04}" for number in range(2560)]
 PADDING = "x" * 200

@@ -579,6 +579,7 @@ class Killer:
         self.thread.join()
 
 
+@pytest.mark.tier(2)
 def test_each_append_is_applied_once_while_leaders_die(cluster, settings, tmp_path):
     """Checks that each append from `trilith shell` is applied exactly once while leaders are
     killed, beginning with the node to which it is connected."""

@@ -10,7 +10,7 @@ import pytest
 
 from lib.cluster import Cluster, program, run_on_terminal, run_trilith, wait_for, wait_output
 
-pytestmark = [pytest.mark.tier(1), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 KEYS = 60
 PATIENCE_S = 90  # the time for which a busy machine may delay an expected result

@@ -295,10 +295,8 @@ def unpack(name, directory):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize(
-    "version",
-    [*CLOSED_VERSIONS, *(pytest.param(commit, marks=pytest.mark.tier(2)) for commit in COMMITS)],
-)
+@pytest.mark.tier(2)
+@pytest.mark.parametrize("version", [*CLOSED_VERSIONS, *COMMITS])
 def test_data_of_a_closed_format_keeps_its_content(version, kind, tmp_path):
     unpack(version, tmp_path)
     check_kind(kind, tmp_path / kind)
