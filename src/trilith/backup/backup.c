@@ -97,10 +97,6 @@ static int save(struct cli *cli, struct source *source, const char *path)
 
     int code = source_save(cli, source, &output);
     if (code == TRILITH_OK && !backup_output_commit(&output)) code = TRILITH_ERROR;
-    if (output.file.other_path[0] != '\0') {
-        report_warning("%s was not a backup of this cluster, so it is kept as %s", path,
-                       output.file.other_path);
-    }
     if (code == TRILITH_OK) print_summary(cli, &output);
     backup_output_clear(&output);
     return code == TRILITH_OK && source->is_partial ? TRILITH_ERROR : code;

@@ -12,11 +12,14 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "report.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/directory.h"
 #include "trilith/base/variables.h"
 
 #define OTHER_NAMES_MAX 10000u
+
+constexpr size_t SUFFIX_DIGITS = 16; /* as many digits of an id as the names in the archive have */
 
 static const int signals[] = {SIGINT, SIGTERM, SIGHUP, SIGXFSZ};
 static struct sigaction previous_actions[TL_COUNT_OF(signals)];
@@ -281,6 +284,41 @@ bool output_file_commit(struct output_file *file)
 bool output_file_commit_keeping(struct output_file *file, const char *suffix)
 {
     return commit(file, replace_target, suffix);
+}
+
+/* Returns whether the file at `path` names its cluster. An id of all zeros names none. */
+static bool read_cluster_id(const char *path, output_file_identify *identify,
+                            char out_id[HASH_TEXT_BYTES])
+{
+    memset(out_id, 0, HASH_TEXT_BYTES);
+    FILE *in = fopen(path, "rbe");
+    if (in == NULL) return false;
+    identify(in, out_id);
+    (void)fclose(in); /* The file was only read. */
+    return strspn(out_id, "0123456789abcdef") == HASH_TEXT_BYTES - 1 &&
+           out_id[strspn(out_id, "0")] != '\0';
+}
+
+bool output_file_commit_of_cluster(struct output_file *file, const char *cluster_id,
+                                   output_file_identify *identify)
+{
+    struct stat status;
+    bool replaces_data = !file->is_stream && lstat(file->path, &status) == 0 &&
+                         S_ISREG(status.st_mode) && status.st_size > 0;
+    if (!replaces_data) return output_file_commit(file);
+
+    char id[HASH_TEXT_BYTES];
+    bool is_known = read_cluster_id(file->path, identify, id);
+    if (is_known && strcmp(id, cluster_id) == 0) return output_file_commit(file);
+
+    id[SUFFIX_DIGITS] = '\0';
+    bool is_committed = output_file_commit_keeping(file, is_known ? id : "unknown");
+    if (file->other_path[0] != '\0') {
+        report_warning("the earlier %s %s, so it is kept as %s", file->path,
+                       is_known ? "is of another cluster" : "does not name its cluster",
+                       file->other_path);
+    }
+    return is_committed;
 }
 
 bool output_file_commit_beside(struct output_file *file, const char **out_name)

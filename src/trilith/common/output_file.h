@@ -15,6 +15,7 @@
 #include <stdio.h>
 
 #include "temporary.h"
+#include "trilith/base/hash.h"
 
 struct output_file {
     FILE *out;      /* the stream to write to; NULL if the file is not open */
@@ -39,6 +40,16 @@ bool output_file_commit(struct output_file *file);
 /* Commits the file, and keeps the file that it replaces as PATH.SUFFIX, which `other_path` then
  * names. If that name is taken, a number is appended to it. */
 bool output_file_commit_keeping(struct output_file *file, const char *suffix);
+
+/* Writes the id of the cluster whose data a file has to out_id, which is all zeros before the call.
+ * The id need not be checked. */
+typedef void output_file_identify(FILE *in, char out_id[HASH_TEXT_BYTES]);
+
+/* Commits a file with the data of this cluster. A file that is not known to be of the same cluster
+ * may be the last copy of a lost cluster, so it is kept as PATH.ID or PATH.unknown, with a warning.
+ * To fail instead would end the nightly copies after a recovery. */
+bool output_file_commit_of_cluster(struct output_file *file, const char *cluster_id,
+                                   output_file_identify *identify);
 
 /* Commits the file, but never replaces anything: if the name is taken, the file becomes
  * PATH.incomplete, with a number if necessary. *out_name is the name that it has in the end; it is

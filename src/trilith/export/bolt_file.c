@@ -12,6 +12,8 @@
 
 #include "bolt_file.h"
 
+#include <stdio.h>
+
 #include "trilith/base/codec.h"
 #include "trilith/base/strbuf.h"
 
@@ -139,6 +141,8 @@ static void write_meta_page(struct bolt_file *file, uint64_t number, uint64_t ro
     put_u64(meta + 40, file->pages_count);
     put_u64(meta + 48, number); /* the transaction, whose parity selects its meta page */
     put_u64(meta + META_HASHED_BYTES, hash_fnv1a(bytes_make(meta, META_HASHED_BYTES)));
+    (void)snprintf((char *)page + BOLT_LABEL_OFFSET, PAGE_BYTES - BOLT_LABEL_OFFSET, "%s",
+                   file->callbacks->label);
     emit(file, page, sizeof page);
 }
 

@@ -11,7 +11,8 @@
 #include "trilith/base/buf.h"
 
 #define BOLT_MAGIC 0xED0CDAEDu
-#define BOLT_MAGIC_OFFSET 16u /* after the header of the first page */
+#define BOLT_MAGIC_OFFSET 16u  /* after the header of the first page */
+#define BOLT_LABEL_OFFSET 512u /* a place in the first page that bbolt does not use */
 
 #define BOLT_KEY_BYTES_MAX 32u
 
@@ -24,6 +25,7 @@ struct bolt_callbacks {
     bool (*fill)(void *context, struct bolt_file *file);
     bool (*write)(void *context, struct bytes bytes); /* appends bytes to the output */
     void *context;
+    const char *label; /* a short text for BOLT_LABEL_OFFSET */
 };
 
 /* Writes a whole file. Returns false if a callback has failed. */

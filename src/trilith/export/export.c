@@ -277,6 +277,7 @@ static int export_cluster(struct cli *cli, const char *path)
         .survey = &survey,
         .progress = progress_begin(0, "export"),
     };
+    memcpy(export.file.cluster_id, cli->identity.cluster_id, CLI_ID_BYTES);
     size_t i;
     json_t *shard;
     const json_t *shards = json_object_get(survey.cluster, "shards");

@@ -205,8 +205,9 @@ int export_backup(struct cli *cli, struct source *source, const char *path)
     if (code == TRILITH_OK && !output_file_open(&extraction.file.output, "export", path))
         code = TRILITH_ERROR;
     if (code == TRILITH_OK) {
-        extraction.file.tablets_count =
-            backup_reader_summary(extraction.input.reader)->head.data_groups_count;
+        const struct backup_head *head = &backup_reader_summary(extraction.input.reader)->head;
+        extraction.file.tablets_count = head->data_groups_count;
+        store_id_format(&head->cluster_id, extraction.file.cluster_id);
         code =
             export_file_end(&extraction.file, write_keys(&extraction) ? TRILITH_OK : TRILITH_ERROR);
     }

@@ -65,6 +65,7 @@ struct snapshot {
     uint64_t revision;
     bool is_secured; /* true if the backup shows that its data was secured */
 
+    char cluster_id[HASH_TEXT_BYTES]; /* the label of the file */
     struct output_file output;
     struct bolt_file *bolt;
     struct progress progress;
@@ -438,7 +439,10 @@ static int write_snapshot(struct snapshot *snapshot, const struct cli *cli,
     if (!read_backup(snapshot) || !check_open(snapshot, cli, source)) return TRILITH_ERROR;
     const bool is_current = is_source_current(cli, source);
     snapshot->revision = choose_revision(snapshot->state, is_current);
-    const struct bolt_callbacks callbacks = {fill_buckets, write_hashed, snapshot};
+    store_id_format(&backup_reader_summary(snapshot->input.reader)->head.cluster_id,
+                    snapshot->cluster_id);
+    const struct bolt_callbacks callbacks = {fill_buckets, write_hashed, snapshot,
+                                             snapshot->cluster_id};
     if (!bolt_file_write(&callbacks)) return TRILITH_ERROR;
 
     /* etcd refuses a snapshot without its hash, so this check protects a pipe too. */
@@ -462,6 +466,12 @@ static bool check_not_database(const char *path)
                         path);
 }
 
+/* Reads the cluster's id from a snapshot. A snapshot that etcd has written has none. */
+static void identify_snapshot(FILE *in, char out_id[HASH_TEXT_BYTES])
+{
+    if (pread(fileno(in), out_id, HASH_TEXT_BYTES - 1, BOLT_LABEL_OFFSET) < 0) out_id[0] = '\0';
+}
+
 int export_etcd(struct cli *cli, struct source *source, const char *path)
 {
     if (strcmp(path, "-") == 0 && isatty(STDOUT_FILENO) != 0) {
@@ -480,7 +490,10 @@ int export_etcd(struct cli *cli, struct source *source, const char *path)
     if (code == TRILITH_OK && !output_file_open(&snapshot.output, "export", path))
         code = TRILITH_ERROR;
     if (code == TRILITH_OK) code = write_snapshot(&snapshot, cli, source);
-    if (code == TRILITH_OK && !output_file_commit(&snapshot.output)) code = TRILITH_ERROR;
+    if (code == TRILITH_OK &&
+        !output_file_commit_of_cluster(&snapshot.output, snapshot.cluster_id, identify_snapshot)) {
+        code = TRILITH_ERROR;
+    }
     if (code == TRILITH_OK) {
         print_warnings(&snapshot);
         print_summary(&snapshot, cli->format);

@@ -11,6 +11,8 @@
 #include "../common/report.h"
 #include "trilith/wire/lease.h"
 
+constexpr size_t END_LINE_BYTES_MAX = 512;
+
 static bool write_line(struct export_file *file, const json_t *object)
 {
     FILE *out = file->output.out;
@@ -49,6 +51,8 @@ static bool write_end(struct export_file *file)
 {
     json_t *end = json_pack("{s:I}", "keys", (json_int_t)file->keys_count);
     if (file->missing != 0) cli_json_put(end, "missing_tablets", cli_group_array(file->missing));
+    /* Only a later export to the same name needs the id, and older versions cannot import it. */
+    if (!file->output.is_stream) cli_json_put(end, "cluster_id", json_string(file->cluster_id));
     bool is_written = write_line(file, end);
     json_decref(end);
     return is_written;
@@ -97,6 +101,20 @@ static int finish_incomplete(struct export_file *file)
     return TRILITH_ERROR;
 }
 
+/* Reads the cluster's id from the last line of an export. */
+static void identify_export(FILE *in, char out_id[HASH_TEXT_BYTES])
+{
+    char tail[END_LINE_BYTES_MAX];
+    if (fseeko(in, -(off_t)sizeof tail, SEEK_END) != 0 && fseeko(in, 0, SEEK_SET) != 0) return;
+    size_t count = fread(tail, 1, sizeof tail, in);
+    const char *line = memrchr(tail, '{', count);
+    if (line == NULL) return;
+
+    json_t *end = json_loadb(line, count - (size_t)(line - tail), 0, NULL);
+    (void)snprintf(out_id, HASH_TEXT_BYTES, "%s", cli_json_text(end, "cluster_id"));
+    json_decref(end);
+}
+
 /* Commits a complete export. If that has no keys, the cluster may have lost its data, so an earlier
  * export with keys is kept. */
 static bool commit(struct export_file *file)
@@ -105,7 +123,8 @@ static bool commit(struct export_file *file)
     struct stat status;
     bool drops_all_keys = file->keys_count == 0 && !output->is_stream &&
                           stat(output->path, &status) == 0 && status.st_size > ftello(output->out);
-    if (!drops_all_keys) return output_file_commit(output);
+    if (!drops_all_keys)
+        return output_file_commit_of_cluster(output, file->cluster_id, identify_export);
     if (!output_file_commit_keeping(output, "previous")) return false;
     report_warning("the export has no keys, so the earlier %s is kept as %s", output->path,
                    output->other_path);

@@ -2,6 +2,7 @@
  *
  * Role:       Each key is one line of JSON. The last line has the number of keys, and is written
  *             only after the source has been read to its end, so a truncated file is detected.
+ *             In a regular file, that line also names the cluster.
  * Errors:     A function that fails has printed the reason on standard error.
  * Thread:     one.
  */
@@ -12,10 +13,11 @@
 #include "../common/cli.h"
 #include "../common/output_file.h"
 
-/* The caller sets the first two fields, and opens `output`. */
+/* The caller sets the first three fields, and opens `output`. */
 struct export_file {
     enum cli_format format; /* the format of the summary */
     uint32_t tablets_count;
+    char cluster_id[CLI_ID_BYTES]; /* the cluster that the keys come from */
     struct output_file output;
     uint32_t missing; /* bit n is set if keys of tablet n may be missing */
     bool has_failed;  /* true after a failed write */

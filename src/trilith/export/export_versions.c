@@ -4,6 +4,7 @@
 
 #include <jansson.h>
 
+#include "../cluster/cluster.h"
 #include "../versions/past_state.h"
 #include "export_file.h"
 #include "trilith/base/progress.h"
@@ -40,14 +41,31 @@ static int export_keys(struct export_file *file, const struct past_state *state)
     return code;
 }
 
-int export_versions(const struct cli *cli, const char *path)
+/* Asks for the id of the cluster, and returns an exit code. */
+static int identify_cluster(struct cli *cli, char out_id[CLI_ID_BYTES])
+{
+    struct trilith_response response;
+    enum trilith_status status;
+    json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &response, &status);
+    int code = cluster != NULL
+                   ? cli_check_cluster(cli, "export", trilith_client_endpoint(cli->client), cluster)
+                   : cli_report(&response, status, "export");
+    trilith_response_clear(&response);
+    json_decref(cluster);
+    memcpy(out_id, cli->identity.cluster_id, CLI_ID_BYTES);
+    return code;
+}
+
+int export_versions(struct cli *cli, const char *path)
 {
     struct export_file file = {.format = cli->format, .tablets_count = 1};
     if (!output_file_open(&file.output, "export", path)) return TRILITH_ERROR;
 
     const struct trilith_range range = cli_range(cli);
-    struct past_state state;
-    int code = past_state_read(cli, &range, past_point_of_options(cli->options), &state);
+    struct past_state state = {};
+    int code = file.output.is_stream ? TRILITH_OK : identify_cluster(cli, file.cluster_id);
+    if (code == TRILITH_OK)
+        code = past_state_read(cli, &range, past_point_of_options(cli->options), &state);
     if (code == TRILITH_OK) code = past_state_check(&state);
     if (code == TRILITH_OK) code = export_keys(&file, &state);
     if (code == TRILITH_OK) code = past_state_confirm(&state);

@@ -6,6 +6,6 @@
 #include "../common/cli.h"
 
 /* Writes the state that the options name to the file, and returns an exit code. */
-int export_versions(const struct cli *cli, const char *path);
+int export_versions(struct cli *cli, const char *path);
 
 #endif

@@ -41,7 +41,8 @@ enum {
     HAS_KVS = 1 << 4,
     HAS_HEADER = 1 << 5,
     HAS_COUNT = 1 << 6,
-    HAS_OTHER = 1 << 7
+    HAS_CLUSTER = 1 << 7,
+    HAS_OTHER = 1 << 8
 };
 
 /* What the block shows of its first object, which may be cut off or malformed. */
@@ -56,9 +57,10 @@ static unsigned bit_of_member(struct bytes name)
     static const struct {
         const char *name;
         unsigned bit;
-    } members[] = {{"key", HAS_KEY},       {"value", HAS_VALUE},         {"revision", HAS_REVISION},
-                   {"keys", HAS_END},      {"missing_tablets", HAS_END}, {"kvs", HAS_KVS},
-                   {"header", HAS_HEADER}, {"count", HAS_COUNT}};
+    } members[] = {
+        {"key", HAS_KEY},       {"value", HAS_VALUE},         {"revision", HAS_REVISION},
+        {"keys", HAS_END},      {"missing_tablets", HAS_END}, {"kvs", HAS_KVS},
+        {"header", HAS_HEADER}, {"count", HAS_COUNT},         {"cluster_id", HAS_CLUSTER}};
     for (size_t i = 0; i < TL_COUNT_OF(members); i++) {
         if (text_is_nocase(name, members[i].name)) return members[i].bit;
     }
@@ -97,6 +99,7 @@ bool import_format_is_free_form(struct bytes head)
 static enum import_format detect_object(struct bytes head)
 {
     unsigned members = outline_of(head).members;
+    if ((members & HAS_END) != 0) members &= ~(unsigned)HAS_CLUSTER;
     if ((members & HAS_KEY) != 0 && (members & (HAS_VALUE | HAS_REVISION)) != 0)
         return IMPORT_EXPORT;
     if (members != 0 && (members & ~(unsigned)(HAS_KEY | HAS_VALUE | HAS_END)) == 0)

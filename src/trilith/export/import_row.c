@@ -187,8 +187,8 @@ static char *quote_json(struct bytes value)
 
 static enum import_kind parse_end(struct bytes line, struct import_end *out_end, char *reason)
 {
-    enum { KEYS, MISSING, COUNT };
-    static const char *const names[COUNT] = {"keys", "missing_tablets"};
+    enum { KEYS, MISSING, CLUSTER, COUNT };
+    static const char *const names[COUNT] = {"keys", "missing_tablets", "cluster_id"};
     struct bytes members[COUNT];
     bool has_only_names = import_find_members(line, names, COUNT, members);
     if (members[KEYS].count == 0) return wrong_members(reason);

@@ -2,10 +2,7 @@
 
 #include "backup_output.h"
 
-#include <sys/stat.h>
 #include <unistd.h>
-
-#include "../catalog/file_name.h"
 
 bool backup_output_check_new(const struct backup_output *output)
 {
@@ -44,40 +41,19 @@ bool backup_output_add_local(struct backup_output *output, struct bytes chunk)
     return report_error("%s", backup_writer_summary(output->writer)->reason);
 }
 
-/* Returns whether the path has a backup that is not known to be of this cluster. Sets out_id to the
- * id of its cluster, as far as the archive's names have it. */
-static bool is_of_other_cluster(const char *path, const struct store_id *cluster_id,
-                                char out_id[HASH_TEXT_BYTES])
+static void identify_backup(FILE *in, char out_id[HASH_TEXT_BYTES])
 {
-    (void)snprintf(out_id, HASH_TEXT_BYTES, "unknown");
-    struct stat status;
-    if (lstat(path, &status) != 0 || !S_ISREG(status.st_mode) || status.st_size == 0) return false;
-    FILE *in = fopen(path, "rbe");
-    if (in == NULL) return true;
-
     struct backup_reader *reader = backup_reader_create(in);
-    const struct store_id *id = &backup_reader_summary(reader)->head.cluster_id;
-    bool is_known = backup_reader_begin(reader) == TL_OK && !store_id_is_zero(id);
-    bool is_other = !is_known || !store_id_equal(id, cluster_id);
-    if (is_known) {
-        store_id_format(id, out_id);
-        out_id[CLUSTER_DIGITS] = '\0';
-    }
+    if (backup_reader_begin(reader) == TL_OK)
+        store_id_format(&backup_reader_summary(reader)->head.cluster_id, out_id);
     backup_reader_destroy(reader);
-    (void)fclose(in); /* The file was only read. */
-    return is_other;
 }
 
-/* Gives the file its name. The backup of another cluster is kept, because it may be the last one of
- * a cluster that has been lost. To fail instead would end the nightly backups after a recovery. */
 static bool commit_file(struct backup_output *output)
 {
-    struct output_file *file = &output->file;
-    const struct backup_head *head = &backup_writer_summary(output->writer)->head;
     char id[HASH_TEXT_BYTES];
-    if (file->is_stream || !is_of_other_cluster(file->path, &head->cluster_id, id))
-        return output_file_commit(file);
-    return output_file_commit_keeping(file, id);
+    store_id_format(&backup_writer_summary(output->writer)->head.cluster_id, id);
+    return output_file_commit_of_cluster(&output->file, id, identify_backup);
 }
 
 bool backup_output_commit(struct backup_output *output)
