@@ -34,6 +34,9 @@ static const struct {
     {"get scan ls", "--rev", "use --at with a position that `history KEY` shows"},
     {"del delete watch scan ls", "--prefix", "the prefix follows the option: --prefix PREFIX"},
     {"del delete watch", "--from-key ...", "a range is written as --start A --end B"},
+    {"import", "--prefix",
+     "--add-prefix PREFIX puts PREFIX before every key of the file; to import only some keys, "
+     "select them with `export --prefix`"},
     {"watch", "--rev", "use --since with the position of an earlier line"},
     {"watch", "--prev-kv", "use --previous"},
     {"lease", "...", "the time to live is an option: `lease grant --ttl 60s`"},

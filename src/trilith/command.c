@@ -444,12 +444,12 @@ bool command_set_option(struct cli_command *command, int key, const char *text, 
     /* The user may expect that both values count, or have overlooked the first. */
     const option_set single = OPTIONS_POINT | OPTIONS_RANGE | BIT(OPTION_CLUSTER) |
                               BIT(OPTION_TIMELINE) | BIT(OPTION_IDENTITY) | BIT(OPTION_ETCD) |
-                              BIT(OPTION_SINCE) | BIT(OPTION_REVISION);
+                              BIT(OPTION_SINCE) | BIT(OPTION_REVISION) | BIT(OPTION_ADD_PREFIX);
     if (key > OPTION_TIMEOUT && (command->given & single & BIT(key)) != 0)
         return command_refuse(command, "--%s is given twice", option->name);
     if (key > OPTION_TIMEOUT) command->given |= BIT(key);
 
-    const option_set keys = OPTIONS_RANGE | BIT(OPTION_DELIMITER) | BIT(OPTION_TAG) |
+    const option_set keys = OPTIONS_KEY | BIT(OPTION_DELIMITER) | BIT(OPTION_TAG) |
                             BIT(OPTION_READ) | BIT(OPTION_WRITE);
     bool is_key = key > OPTION_TIMEOUT && (keys & BIT(key)) != 0;
     if (text != NULL && !is_key && strlen(text) != count)
@@ -460,9 +460,9 @@ bool command_set_option(struct cli_command *command, int key, const char *text, 
 
 bool command_check_next_word(struct cli_command *command, int key, struct bytes word)
 {
-    if (key != OPTION_PREFIX && key != OPTION_START && key != OPTION_END) return true;
+    if (key <= OPTION_TIMEOUT || (OPTIONS_KEY & BIT(key)) == 0) return true;
     if (word.count < 2 || memcmp(word.data, "--", 2) != 0) return true;
-    const char *name = key == OPTION_PREFIX ? "prefix" : key == OPTION_START ? "start" : "end";
+    const char *name = find_option(key)->name;
     return command_refuse(
         command, "the value of --%s is missing; write --%s=VALUE if it begins with --", name, name);
 }
@@ -579,9 +579,8 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
         return has_key && cli->args[cli->args_count - 1][0] == '\0' ? "an argument is empty" : NULL;
     if (strcmp(verb->name, "archive") == 0) return check_archive(verb, options);
     if (strcmp(verb->name, "versions") == 0) return check_versions(verb, cli);
-    if (verb->run == cli_import)
-        return options->scan.prefix != NULL && options->scan.prefix_bytes == 0 ? "--prefix is empty"
-                                                                               : NULL;
+    if (options->added_prefix != NULL && options->added_prefix_bytes == 0)
+        return "--add-prefix is empty";
     if (verb->run == cli_scan) {
         if (options->ls.count && options->ls.delimiter != NULL)
             return "--count and --delimiter exclude each other";

@@ -39,6 +39,7 @@ static_assert(OPTIONS_END - OPTION_TIMEOUT <= 128, "each option has a bit in a s
 #define BIT(option) ((option_set)1 << ((option) - OPTION_TIMEOUT))
 
 #define OPTIONS_RANGE (BIT(OPTION_PREFIX) | BIT(OPTION_START) | BIT(OPTION_END))
+#define OPTIONS_KEY (OPTIONS_RANGE | BIT(OPTION_ADD_PREFIX)) /* Their values are keys. */
 #define OPTIONS_CONDITIONAL (BIT(OPTION_IF_MATCH) | BIT(OPTION_IF_ABSENT) | BIT(OPTION_IF_EXISTS))
 /* The options that choose the archive and its history, and those that choose a point in it. */
 #define OPTIONS_HISTORY (BIT(OPTION_BACKUP_CONFIG) | BIT(OPTION_CLUSTER) | BIT(OPTION_TIMELINE))

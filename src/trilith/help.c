@@ -99,7 +99,6 @@ static const struct {
     {"sync", OPTION_YES, "write the changes without asking", NULL},
     {"sync import", OPTION_FORMAT,
      "export, lines, array, object, env, etcd or consul (default: detected)", NULL},
-    {"import", OPTION_PREFIX, "put PREFIX before each key", NULL},
     {"import", OPTION_DRY_RUN, "check the file, and count the keys that would change", NULL},
     {"mirror", OPTION_MODE, "the permissions of the files, in octal (600)", NULL},
     {"mirror exec", OPTION_ALLOW_EMPTY, "continue although the prefix has no keys", NULL},

@@ -37,6 +37,7 @@
     KEY(TAG, "tag", "TAG", options.lease.tag,                                                      \
         "create the lease for keys that contain {TAG}; required in a cluster with shards")         \
     KEY(PREFIX, "prefix", "PREFIX", options.scan.prefix, "the keys that begin with PREFIX")        \
+    KEY(ADD_PREFIX, "add-prefix", "PREFIX", options.added_prefix, "put PREFIX before each key")    \
     KEY(START, "start", "KEY", options.scan.start, "the first key of the range")                   \
     KEY(END, "end", "KEY", options.scan.end, "the end of the range, exclusive")                    \
     FLAG(ALL, "all", options.is_all, "show a row for each node, also in a large cluster")          \

@@ -288,7 +288,7 @@ const struct verb verbs[] = {
      "and the output of `etcdctl get -w json` and `consul kv export`",
      cli_import, 1, 1,
      .options = BIT(OPTION_IF_ABSENT) | BIT(OPTION_LEASED) | BIT(OPTION_NO_ROUTING) |
-                BIT(OPTION_PREFIX) | BIT(OPTION_DRY_RUN) | BIT(OPTION_FORMAT) |
+                BIT(OPTION_ADD_PREFIX) | BIT(OPTION_DRY_RUN) | BIT(OPTION_FORMAT) |
                 BIT(OPTION_TEMP_DIR),
      .timeout_ms = LONG_TIMEOUT_MS,
      .summary = "read keys from an export, JSON, .env, etcd or Consul",

@@ -145,6 +145,8 @@ struct cli_options {
         bool allows_empty;  /* --allow-empty */
         bool follows;       /* --follow */
     } config;
+    const char *added_prefix; /* --add-prefix */
+    size_t added_prefix_bytes;
     const char *format;     /* --format */
     const char *lock_value; /* --value */
     uint64_t revision;

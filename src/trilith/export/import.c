@@ -539,7 +539,7 @@ static bool is_being_written(const struct import *import, uint64_t key_hash)
     return false;
 }
 
-/* Applies --leased and --prefix to a row. Returns false, after it has cleared the row, if the row
+/* Applies --leased and --add-prefix to a row. Returns false, after it has cleared the row, if the row
  * is not to be written. */
 static bool prepare_row(struct import *import, struct import_row *row)
 {
@@ -548,7 +548,7 @@ static bool prepare_row(struct import *import, struct import_row *row)
         return false;
     }
     const struct bytes prefix =
-        bytes_make(import->cli->options->scan.prefix, import->cli->options->scan.prefix_bytes);
+        bytes_make(import->cli->options->added_prefix, import->cli->options->added_prefix_bytes);
     uint64_t position = row->position;
     char reason[IMPORT_REASON_BYTES];
     if (prefix.count == 0 || import_row_add_prefix(row, prefix, reason)) return true;

@@ -197,8 +197,7 @@ static bool read_option(struct reader *reader, struct bytes word)
     }
     if (equals == NULL && !command_check_next_word(command, option->key, next)) return false;
 
-    bool is_key =
-        option->key == OPTION_PREFIX || option->key == OPTION_START || option->key == OPTION_END;
+    bool is_key = option->key > OPTION_TIMEOUT && (OPTIONS_KEY & BIT(option->key)) != 0;
     const struct strbuf *value = read_word(reader, is_key ? WORD_STRING : WORD_PLAIN);
     return value != NULL &&
            command_set_option(command, option->key, (const char *)value->data, value->count);

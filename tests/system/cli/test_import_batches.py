@@ -271,7 +271,7 @@ def test_sorted_rows_keep_their_line_numbers_prefix_and_members():
             return error(400, "bad_request") if is_bad else super().execute(txn)
 
     with contextlib.closing(Refuser()) as node:
-        done = run_import([node], rows, *PATIENT, "--prefix", "p/")
+        done = run_import([node], rows, *PATIENT, "--add-prefix", "p/")
     assert done.returncode == 1 and len(node.rows) == BATCH - 2, done
     assert "line 11: the key with" in done.stderr and "line 21: bad_request" in done.stderr, done
     key = "p/" + rows[30]["key"]

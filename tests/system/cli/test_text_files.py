@@ -68,9 +68,9 @@ def convert(command, data):
 
 @pytest.mark.parametrize("name", FORMATS)
 def test_each_format_is_imported(node, name):
-    trilith(node, "import", "--prefix", "a/", "-", data=FORMATS[name].encode())
-    trilith(node, "import", "--prefix", "b/", "-", data=from_windows(FORMATS[name]))
-    trilith(node, "import", "--prefix", "c/", "--format", name, "-", data=FORMATS[name].encode())
+    trilith(node, "import", "--add-prefix", "a/", "-", data=FORMATS[name].encode())
+    trilith(node, "import", "--add-prefix", "b/", "-", data=from_windows(FORMATS[name]))
+    trilith(node, "import", "--add-prefix", "c/", "--format", name, "-", data=FORMATS[name].encode())
     assert rows(node) == {f"{p}/{key}": value for p in "abc" for key, value in ROWS.items()}
 
 
@@ -88,7 +88,7 @@ def test_the_output_of_scan_is_imported(node):
     lease = trilith(node, "lease", "grant", "--ttl", "1000s").strip()
     assert node.put(f"old/lock?lease={lease}", "l").status == 201
     scan = trilith(node, "-o", "json", "scan").encode()
-    words = ("import", "--prefix", "new/", "-")
+    words = ("import", "--add-prefix", "new/", "-")
 
     assert "--leased skip" in trilith(node, *words, data=scan, code=1)
     trilith(node, *words, "--leased", "keep", data=scan)
