@@ -166,6 +166,32 @@ def test_the_backup_of_another_cluster_is_kept(new_cluster, tmp_path):
     assert {str(file): read(file) for file in tmp_path.iterdir() if file != path} == kept
 
 
+def test_the_export_of_another_cluster_is_kept(new_cluster, tmp_path):
+    first, second = (new_cluster(1).nodes for _ in range(2))
+    for nodes in first, second:
+        expect(0, "", nodes, "versions", "keep", "a/", "--count", "2")
+        nodes[0].put("a/1", "v")
+    backup = tmp_path / "backup"
+    expect(0, "Saved", first, "backup", backup)
+    suffix = verify(backup)["cluster_id"][:16]
+
+    past = "--versions", "--until=now", "--prefix=a/"
+    for name, words in ("a", ()), ("b", past), ("c", ["--format=etcd"]):
+        path = tmp_path / name
+        expect(0, "", first, "export", *words, path)
+        if words is not past:
+            assert b"kept" not in expect(0, "", [], "export", *words, backup, path).stderr
+        earlier = read(path)
+        expect(0, f"is kept as {path}.{suffix}\n", second, "export", *words, path)
+        assert b"kept" not in expect(0, "", second, "export", *words, path).stderr
+        assert [read(file) for file in tmp_path.glob(f"{name}.*")] == [earlier]
+
+    unnamed = expect(0, "", first, "export", "-").stdout
+    (tmp_path / "a").write_bytes(unnamed)
+    expect(0, "does not name its cluster", second, "export", tmp_path / "a")
+    assert read(tmp_path / "a.unknown") == unnamed
+
+
 def test_an_export_does_not_replace_the_database_of_etcd(new_cluster, tmp_path):
     nodes, path = new_cluster(1).nodes, tmp_path / "db"
     for _ in range(2):

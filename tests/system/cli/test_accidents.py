@@ -53,9 +53,9 @@ def test_an_export_without_keys_keeps_the_earlier_one(node, tmp_path):
     online(node, "delete", "lost")
     for _ in range(2):
         online(node, "export", "--prefix", "lost", path)
-    assert {file.name: file.read_text() for file in tmp_path.iterdir()} == {
-        "keys.jsonl": '{"keys":0}\n',
-        "keys.jsonl.previous": earlier,
+    assert json.loads(path.read_text())["keys"] == 0
+    assert {file.name: file.read_text() for file in tmp_path.iterdir() if file != path} == {
+        "keys.jsonl.previous": earlier
     }
 
 

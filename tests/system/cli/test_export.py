@@ -48,12 +48,18 @@ def trilith(nodes, *words, code=0, text=None):
     return done
 
 
+def lines_of(path):
+    """Returns the lines of an export, without the id of its cluster."""
+    with open(path, "rb") as file:
+        *rows, end = file.readlines()
+    return [*rows, re.sub(rb',"cluster_id":"[0-9a-f]{32}"', b"", end)]
+
+
 def export(cluster, name, *options, nodes=None, code=0):
     """Runs `trilith export`, and returns the path of the exported file and its lines."""
     path = os.path.join(cluster.dir, name)
     trilith(nodes or cluster.nodes, "export", *options, path, code=code)
-    with open(path, "rb") as file:
-        return path, file.read().splitlines(keepends=True)
+    return path, lines_of(path)
 
 
 def expect_lines(found, wanted):
@@ -503,12 +509,9 @@ def test_export_after_a_lost_shard_names_missing_tablets(cluster, new_cluster):
         f"could not be read: {', '.join(map(str, end['missing_tablets']))}\n"
         in done.stderr.decode()
     ), done.stderr
-    with open(complete, "rb") as file:
-        expect_lines(file.readlines(), lines)
-    with open(
-        re.search(r"does not replace .*; it is in (.*)", done.stderr.decode())[1], "rb"
-    ) as file:
-        assert file.readlines() == seen
+    expect_lines(lines_of(complete), lines)
+    other = re.search(r"does not replace .*; it is in (.*)", done.stderr.decode())[1]
+    assert lines_of(other) == seen
 
     done = trilith(new_cluster(1).nodes, "import", path)
     assert f"missing from the export: {len(end['missing_tablets'])}" in done.stderr.decode()

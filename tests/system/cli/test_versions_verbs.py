@@ -381,7 +381,9 @@ def test_manual_exports_and_imports_a_past_state(keys, tmp_path):
     setup = f"cd {tmp_path}; export PATH={BUILD}:$PATH TRILITH_ENDPOINTS={keys.node.address}"
     for part in transcripts.parse(section.replace("yesterday 14:30", until)):
         if not isinstance(part, str):
-            assert transcripts.run(f"{setup}; {part[0]}") == part[1]
+            outputs = transcripts.run(f"{setup}; {part[0]}"), part[1]
+            found, wanted = (re.sub(transcripts.EXPORTED_CLUSTER, "", str(o)) for o in outputs)
+            assert found == wanted
     assert keys.node.get("cfg/web.env").body == b"WORKERS=8"
 
 

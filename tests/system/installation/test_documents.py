@@ -302,8 +302,9 @@ def check_fence(body, wanted):
 def without_last_entries(lines):
     """Replaces the lines of a command's output that describe each Raft group's last log entry with
     one placeholder, because they vary between runs and the documentation may omit some. The size
-    of a backup is masked too."""
+    of a backup and the cluster of an export are masked too."""
     lines = (re.sub(transcripts.SIZE, "(SIZE)", line) for line in lines)
+    lines = (re.sub(transcripts.EXPORTED_CLUSTER, "", line) for line in lines)
     masked = ("LAST ENTRIES" if LAST_ENTRY.fullmatch(line) else line for line in lines)
     return [
         line

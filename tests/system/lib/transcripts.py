@@ -18,7 +18,9 @@ CHANGES = re.compile(
     "|leader transfer|members (add|remove)|import|backup |restore|sleep|--yes"
 )
 SIZE = r"\([\d.]+ (bytes|KiB|MiB)\)"
+EXPORTED_CLUSTER = r'(?<=[\d\]]),"cluster_id":"[0-9a-f]{32}"(?=})'
 VARYING = (
+    (EXPORTED_CLUSTER, ""),
     (r"node\d", "NODE"),
     (r"@[0-9a-f]{16}", "@CLUSTER"),
     (r"\d+\.\d+\.\d+~dev\S*", "0.1.0"),
