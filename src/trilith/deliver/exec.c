@@ -20,8 +20,8 @@ static const char *const reserved_names[] = {
     "LD_*", "GCONV_PATH", "GLIBC_TUNABLES", "HOSTALIASES", "LOCPATH", "MALLOC_TRACE", "NLSPATH",
     "OPENSSL_CONF", "OPENSSL_ENGINES", "OPENSSL_MODULES",
     /* Shells read these. */
-    "BASH_*", "BASHOPTS", "CDPATH", "ENV", "FPATH", "GLOBIGNORE", "HOME", "IFS", "PATH",
-    "PROMPT_COMMAND", "PS[0-4]", "SHELL", "SHELLOPTS", "ZDOTDIR",
+    "BASH_*", "BASHOPTS", "CDPATH", "FPATH", "GLOBIGNORE", "HOME", "IFS", "PATH", "PROMPT_COMMAND",
+    "PS[0-4]", "SHELL", "SHELLOPTS", "ZDOTDIR",
     /* Interpreters read these. */
     "CLASSPATH", "DOTNET_STARTUP_HOOKS", "GEM_HOME", "GEM_PATH", "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS", "LUA_CPATH*", "LUA_INIT*", "LUA_PATH*", "NODE_OPTIONS",
@@ -39,6 +39,15 @@ struct environment {
     bool has_permanent_key;
 };
 
+/* Returns whether the text is neither a path nor something that a shell expands. */
+static bool is_word(struct bytes text)
+{
+    for (size_t i = 0; i < text.count; i++) {
+        if (strchr(NAME_BYTES "-", text.data[i]) == NULL) return false;
+    }
+    return true;
+}
+
 /* Returns why a key cannot become a variable, or NULL. `name` is a copy of the item's name. */
 static const char *find_obstacle(const struct prefix_item *item, const char *name)
 {
@@ -51,6 +60,10 @@ static const char *find_obstacle(const struct prefix_item *item, const char *nam
         if (fnmatch(reserved_names[i], name, 0) != 0) continue;
         return "names a variable that controls which code runs, or Trilith itself; delete the "
                "key, and set the variable where you start trilith";
+    }
+    if (strcmp(name, "ENV") == 0 && !is_word(item->value)) {
+        return "names a file that interactive shells run, unless its value is a plain word such as "
+               "production; delete the key, and set the variable where you start trilith";
     }
     if (getenv(name) != NULL)
         return "names a variable that is already set; unset it, or delete the key";
@@ -79,7 +92,7 @@ static bool refuse(struct environment *environment, struct bytes name, const cha
 static bool add_variable(void *context, const struct prefix_item *item)
 {
     struct environment *environment = context;
-    if (prefix_is_marker(item->name)) return true;
+    if (prefix_is_marker(item->name) || prefix_is_folder(item)) return true;
 
     struct strbuf variable = {};
     strbuf_add(&variable, item->name);

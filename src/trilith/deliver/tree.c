@@ -65,12 +65,14 @@ void tree_apply(struct tree *tree, const struct prefix_item *item)
         prefix_quote_key(tree->prefix, item->name, &name);
     }
 
-    if (item->is_deleted) {
+    /* The key of a folder may have had a value before. */
+    bool is_absent = item->is_deleted || prefix_is_folder(item);
+    if (is_absent) {
         (void)json_object_del(table, (char *)name.data);
     } else {
         set_entry(table, (char *)name.data, obstacle == NULL ? item->value : bytes_of(obstacle));
     }
-    if (item->is_deleted || item->is_expiring) {
+    if (is_absent || item->is_expiring) {
         (void)json_object_del(tree->permanent, (char *)name.data);
     } else {
         int rc = json_object_set_new_nocheck(tree->permanent, (char *)name.data, json_true());

@@ -36,6 +36,12 @@ bool prefix_is_marker(struct bytes name)
     return bytes_equal(name, bytes_of(PREFIX_MARKER));
 }
 
+bool prefix_is_folder(const struct prefix_item *item)
+{
+    const struct bytes name = item->name;
+    return item->value.count == 0 && (name.count == 0 || name.data[name.count - 1] == '/');
+}
+
 void prefix_quote_key(const char *prefix, struct bytes name, struct strbuf *out)
 {
     struct strbuf key = {};

@@ -36,6 +36,10 @@ bool prefix_check(const char *prefix);
 /* Returns whether a name is that of the prefix's marker, or of the marker of a longer prefix. */
 bool prefix_is_marker(struct bytes name);
 
+/* Returns whether the item only stands for a folder, as in Consul: its key ends with a slash, and
+ * it has no value. */
+bool prefix_is_folder(const struct prefix_item *item);
+
 /* Appends a key to a message, in quotes and with escapes for its control characters. */
 void prefix_quote_key(const char *prefix, struct bytes name, struct strbuf *out);
 

@@ -71,7 +71,10 @@ def test_a_program_that_cannot_start_has_the_exit_code_of_a_shell(cluster, prefi
 def test_each_refused_key_is_named_with_its_cause(cluster, prefix):
     reserved = ("LD_PRELOAD", "BASH_ENV", "PATH", "NODE_OPTIONS", "TRILITH_ENDPOINTS")
     cases = {
-        **dict.fromkeys(("", "1A", "A-B", "A=B", "sub/A", "A\0B", "\x1b[2J"), ("", "not the name")),
+        **dict.fromkeys(
+            ("", "1A", "A-B", "A=B", "sub/A", "A\0B", "\x1b[2J"), ("1", "not the name")
+        ),
+        "ENV": ("/tmp/rc", "interactive shells"),
         **dict.fromkeys(reserved, ("", "controls which code runs")),
         "INHERITED": ("", "already set"),
         "BINARY": ("secret\0", "NUL byte"),
