@@ -14,7 +14,9 @@
 #include "trilith/base/utf8.h"
 
 #define SECTION "[trilithd]"
-#define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
+#define DIGITS "0123456789"
+#define VARIABLE_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_" DIGITS
+#define NAME_CHARACTERS VARIABLE_CHARACTERS "-"
 #define BLANKS " \t"
 #define EXPORT "export"
 #define NO_BREAK_SPACE "\xc2\xa0"
@@ -146,34 +148,71 @@ static bool refuse_value(struct config_file *file, const char *reason)
 /* ---- values of .env files ----
  *
  * Shells, Docker Compose and the dotenv libraries agree only on a part of this syntax. Where they
- * would expand something, the value is refused. */
+ * would expand anything but the name of an earlier line, the value is refused. */
 
-/* Checks that a shell would not replace the text at this index. */
-static bool check_expansion(struct config_file *file, struct bytes text, size_t index)
+/* Returns whether a shell would replace the beginning of the text. */
+static bool is_expansion(struct bytes text)
 {
-    if (has_at(text, index, "`"))
+    return has_at(text, 0, "`") || (has_at(text, 0, "$") && has_at(text, 1, NAME_CHARACTERS "{($"));
+}
+
+/* Appends the value of the $NAME or ${NAME} at which *text begins, and moves past it. */
+static bool add_reference(struct config_file *file, struct bytes *text)
+{
+    if (has_at(*text, 0, "`"))
         return refuse_value(file, "` is not expanded; put the value in single quotes to keep it");
-    if (has_at(text, index, "$") && has_at(text, index + 1, NAME_CHARACTERS "{($")) {
-        return refuse_value(file, "$ is not expanded; write the value itself, or put it in single "
+
+    size_t braces_count = has_at(*text, 1, "{") ? 1 : 0;
+    struct bytes name = bytes_skip(*text, 1 + braces_count), value;
+    name.count = span(name, VARIABLE_CHARACTERS);
+    bool is_closed = braces_count == 0 || has_at(*text, 2 + name.count, "}");
+    /* The message does not quote the name, which may be a part of a password. */
+    if (!is_closed || has_at(name, 0, DIGITS) || !file->find_value(file->context, name, &value)) {
+        return refuse_value(file, "$ is expanded only as $NAME or ${NAME}, where an earlier line "
+                                  "defines NAME; write the value itself, or put it in single "
                                   "quotes to keep the $");
     }
+
+    file->expanded_bytes += value.count;
+    if (file->expanded_bytes > CONFIG_EXPANDED_BYTES_MAX) {
+        return config_file_refuse(file, "the references to earlier lines add more than %u MiB",
+                                  CONFIG_EXPANDED_BYTES_MAX >> 20);
+    }
+    strbuf_add(&file->value, value);
+    *text = bytes_skip(*text, 1 + name.count + 2 * braces_count);
+    return true;
+}
+
+/* Appends the first byte of *text, or what the reference there stands for, and moves past it. */
+static bool add_expanded(struct config_file *file, struct bytes *text)
+{
+    if (is_expansion(*text)) return add_reference(file, text);
+    strbuf_add_byte(&file->value, text->data[0]);
+    *text = bytes_skip(*text, 1);
     return true;
 }
 
 static bool read_bare_value(struct config_file *file, struct bytes text)
 {
     text = before_comment(text, "#");
-    for (size_t i = 0; i < text.count; i++) {
-        if (!check_expansion(file, text, i)) return false;
-    }
     if (text.count > 0 && has_at(text, text.count - 1, "\\")) {
         return refuse_value(file, "\\ does not continue a line; put the whole value in quotes");
     }
+    strbuf_add(&file->literal, text);
+    const char *literal = (const char *)file->literal.data;
+    const char *mistake = has_at(text, 0, "$") ? NULL : find_mistake(literal);
+    if (mistake != NULL) return refuse_value(file, mistake);
 
-    strbuf_add(&file->value, text);
-    const char *mistake =
-        has_at(text, 0, "$") ? NULL : find_mistake((const char *)file->value.data);
-    return mistake == NULL || refuse_value(file, mistake);
+    bool has_quoting = strpbrk(literal, "\"'\\") != NULL;
+    strbuf_add(&file->value, bytes_of(""));
+    while (text.count > 0) {
+        if (has_quoting && is_expansion(text)) {
+            return refuse_value(file, "programs disagree about $ and ` beside a quote or a "
+                                      "backslash; put the whole value in quotes");
+        }
+        if (!add_expanded(file, &text)) return false;
+    }
+    return true;
 }
 
 /* Appends what the escape after a backslash stands for. */
@@ -193,13 +232,15 @@ static bool add_escape(struct config_file *file, struct bytes text)
 /* Appends a line of a quoted value, and leaves *text at the closing quote or at the line's end. */
 static bool add_quoted_line(struct config_file *file, struct bytes *text, uint8_t quote)
 {
-    for (; text->count > 0 && text->data[0] != quote; *text = bytes_skip(*text, 1)) {
-        if (quote == '"' && text->data[0] == '\\') {
-            *text = bytes_skip(*text, 1);
-            if (!add_escape(file, *text)) return false;
-        } else {
-            if (quote == '"' && !check_expansion(file, *text, 0)) return false;
+    while (text->count > 0 && text->data[0] != quote) {
+        if (quote == '\'') {
             strbuf_add_byte(&file->value, text->data[0]);
+            *text = bytes_skip(*text, 1);
+        } else if (text->data[0] == '\\') {
+            if (!add_escape(file, bytes_skip(*text, 1))) return false;
+            *text = bytes_skip(*text, 2);
+        } else if (!add_expanded(file, text)) {
+            return false;
         }
     }
     return true;
@@ -222,6 +263,7 @@ static bool read_env_value(struct config_file *file, struct bytes text)
         if (file->rest.count == 0) return refuse_value(file, "the closing quote is missing");
         strbuf_add_byte(&file->value, '\n');
         text = read_line(file);
+        file->text.count = (size_t)(text.data + text.count - file->text.data);
     }
     return false;
 }
@@ -308,6 +350,8 @@ bool config_file_next(struct config_file *file)
     while (file->error.count == 0 && file->rest.count > 0) {
         struct bytes line = read_line(file);
         file->line = file->lines_count;
+        file->text = line;
+        if (is_blank_or_comment(line) && file->syntax == CONFIG_ENV) return true;
         if (is_blank_or_comment(line)) continue;
         if (file->syntax != CONFIG_NODE || !has_at(trim(line), 0, "["))
             return read_setting(file, line);

@@ -3,6 +3,9 @@ trilith_literal_sources = src/trilith/literal/literal.c src/trilith/literal/lite
     src/trilith/literal/literal_codec.c src/trilith/literal/literal_string.c
 load_sources = src/trilith/load/leaders.c src/trilith/load/leaders.h src/trilith/load/load.c \
     src/trilith/load/load.h src/trilith/load/protocol.h
+formats_sources = src/trilith/formats/dialect.c src/trilith/formats/dialect.h \
+    src/trilith/formats/env_file.c src/trilith/formats/env_file.h \
+    src/trilith/formats/json_wrapper.c src/trilith/formats/json_wrapper.h
 catalog_sources = src/trilith/catalog/catalog.c src/trilith/catalog/catalog.h src/trilith/catalog/file_name.c \
     src/trilith/catalog/file_name.h src/trilith/catalog/manifest.c src/trilith/catalog/manifest.h \
     src/trilith/catalog/plan.c src/trilith/catalog/plan.h src/trilith/catalog/recovery.c \
@@ -49,6 +52,7 @@ libcli_a_SOURCES += src/trilith/archiver/follow.c src/trilith/archiver/log_sourc
     src/trilith/archiver/log_source.h src/trilith/archiver/run.c src/trilith/archiver/schedule.c \
     src/trilith/archiver/timeline.c src/trilith/archiver/upload.c src/trilith/archiver/writer.c \
     src/trilith/archiver/writer.h
+libcli_a_SOURCES += $(formats_sources)
 libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/import.c src/trilith/export/export_backup.c \
     src/trilith/export/export_backup.h src/trilith/export/export_file.c src/trilith/export/export_file.h \
     src/trilith/export/history.c src/trilith/export/history_reader.c src/trilith/export/history_reader.h \

@@ -70,7 +70,7 @@ fuzz.build/fuzz_backup: $(call fuzz_objects,$(libwire_a_SOURCES) src/backup/back
     src/store/table/key_ranges.c src/store/table/table_sums.c)
 fuzz.build/fuzz_client: $(call fuzz_objects,$(trilith_literal_sources) \
     $(addprefix src/trilith/,common/items.c common/output.c export/import_input.c export/import_row.c) \
-    src/trilith/export/import_format.c \
+    src/trilith/export/import_format.c $(formats_sources) \
     $(addprefix src/http/syntax/,json.c json_reader.c parse.c) \
     $(libtrilith_a_SOURCES))
 fuzz.build/fuzz_connection: $(call fuzz_objects,$(server_sources) tests/fuzz/guarded_parser.c) $(h2o_objects)

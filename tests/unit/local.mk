@@ -309,7 +309,7 @@ tests_unit_test_import_row_SOURCES = src/trilith/export/import_row.c src/trilith
     src/trilith/common/output.c tests/unit/trilith/test_import_row.c src/trilith/common/cli.h \
     src/trilith/export/import_row.h src/trilith/export/import_input.c src/trilith/export/import_input.h \
     src/trilith/export/import_format.c src/trilith/export/import_format.h \
-    tests/unit/trilith/test_import_input.c
+    $(formats_sources) tests/unit/trilith/test_import_input.c
 tests_unit_test_import_row_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS) \
     $(CRITERION_CFLAGS)
 tests_unit_test_import_row_LDADD = libhttp.a libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \

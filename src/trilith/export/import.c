@@ -539,8 +539,8 @@ static bool is_being_written(const struct import *import, uint64_t key_hash)
     return false;
 }
 
-/* Applies --leased and --add-prefix to a row. Returns false, after it has cleared the row, if the row
- * is not to be written. */
+/* Applies --leased and --add-prefix to a row. Returns false, after it has cleared the row, if the
+ * row is not to be written. */
 static bool prepare_row(struct import *import, struct import_row *row)
 {
     if (row->is_leased && import->cli->options->leased == CLI_LEASED_SKIP) {

@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "../../http/syntax/parse.h"
+#include "../formats/dialect.h"
 
 static const char *const format_names[] = {[IMPORT_EXPORT] = "export", [IMPORT_LINES] = "lines",
                                            [IMPORT_ARRAY] = "array",   [IMPORT_OBJECT] = "object",
@@ -187,7 +188,9 @@ enum import_format import_format_detect(struct bytes head, const char *path,
     /* JSON after a comment or a Markdown fence is detected too, so that its reader reports that. */
     struct bytes text = skip_comments(head);
     if (bytes_have_prefix(text, bytes_of("{"))) return detect_object(text);
+    if (dialect_is_section(text)) return IMPORT_ENV; /* Its reader names the format. */
     if (bytes_have_prefix(text, bytes_of("["))) return IMPORT_ARRAY;
+    if (text.count > 0 && dialect_is_known(path, head)) return IMPORT_ENV;
     if (bytes_have_prefix(text, bytes_of("//")) || bytes_have_prefix(text, bytes_of("/*")) ||
         bytes_have_prefix(text, bytes_of("```")))
         return IMPORT_OBJECT;

@@ -14,9 +14,9 @@
 
 #include <errno.h>
 #include <inttypes.h>
-#include <jansson.h>
 #include <stdarg.h>
 #include <string.h>
+#include <sys/stat.h>
 
 #include "../../http/syntax/parse.h"
 #include "trilith/base/alloc.h"
@@ -35,7 +35,7 @@
 
 static bool is_endless(const struct import_input *input)
 {
-    return input->copied_bytes > IMPORT_COPY_BYTES_MAX;
+    return input->streamed_bytes > IMPORT_STREAM_BYTES_MAX;
 }
 
 /* Returns the place of the next byte. It is counted only on demand and at the end of a block. */
@@ -56,8 +56,8 @@ static void advance(struct import_input *input, size_t count)
         input->buffer_at = input->place_at = 0;
         input->buffer_count =
             is_endless(input) ? 0 : fread(input->buffer, 1, sizeof input->buffer, input->in);
-        if (input->copy != NULL)
-            input->copied_bytes += fwrite(input->buffer, 1, input->buffer_count, input->copy);
+        if (input->is_stream) input->streamed_bytes += input->buffer_count;
+        if (input->copy != NULL) (void)fwrite(input->buffer, 1, input->buffer_count, input->copy);
     }
     input->next = input->buffer_count > 0 ? input->buffer[input->buffer_at] : EOF;
 }
@@ -130,6 +130,14 @@ static const char *advice_of(const struct import_input *input)
                : "";
 }
 
+/* Fails the input with the text, and clears the text. */
+static enum import_step fail_with(struct strbuf *text, char *reason)
+{
+    (void)explain(IMPORT_STEP_FAILED, reason, "%s", (const char *)text->data);
+    strbuf_clear(text);
+    return IMPORT_STEP_FAILED;
+}
+
 /* Fails the input because the current line or entry is no JSON, or does not have the shape of the
  * format. `what` may be `reason` itself. */
 static enum import_step fail_shape(struct import_input *input, const char *what, char *reason)
@@ -140,6 +148,10 @@ static enum import_step fail_shape(struct import_input *input, const char *what,
     char copy[IMPORT_REASON_BYTES];
     (void)snprintf(copy, sizeof copy, "%s", what);
     if (!check_item(input, reason)) return IMPORT_STEP_FAILED;
+    struct strbuf wrapper = {};
+    if (input->entries_count == 0 &&
+        json_wrapper_explain_entry(strbuf_bytes(&input->item), &wrapper))
+        return fail_with(&wrapper, reason);
     input->has_other_shape = true;
     return explain(IMPORT_STEP_FAILED, reason, "%s %" PRIu64 " %s: %s%s", import_input_unit(input),
                    input->position, verdict, copy, advice_of(input));
@@ -243,6 +255,7 @@ static enum import_step check_end(struct import_input *input, const struct impor
 {
     uint64_t line = input->position;
     input->missing_count = end->missing_count;
+    input->is_scan = false;
     if (end->keys_count != input->entries_count) {
         return explain(IMPORT_STEP_FAILED, reason,
                        "line %" PRIu64 " counts %" PRIu64 " keys, but %" PRIu64
@@ -289,6 +302,7 @@ static enum import_step next_line(struct import_input *input, struct import_row 
     enum import_kind kind =
         import_row_parse((const char *)input->item.data, input->item.count, out_row, &end, reason);
     if (kind == IMPORT_END) return check_end(input, &end, reason);
+    input->is_scan |= kind == IMPORT_ROW && out_row->is_scan;
     if (kind == IMPORT_ROW && out_row->is_foreign && !input->is_chosen)
         input->format = IMPORT_LINES;
     return step_of_kind(input, kind, reason);
@@ -443,6 +457,9 @@ static enum import_step next_member(struct import_input *input, struct import_ro
     if (input->is_too_long) return refuse_too_long(reason);
     if (!check_item(input, reason)) return IMPORT_STEP_FAILED;
 
+    json_wrapper_survey_add(&input->wrapper,
+                            bytes_make(input->name.data + 1, input->name.count - 2),
+                            strbuf_bytes(&input->item));
     const struct bytes line[IMPORT_MEMBERS_COUNT] = {[IMPORT_KEY] = strbuf_bytes(&input->name),
                                                      [IMPORT_VALUE] = strbuf_bytes(&input->item)};
     return step_of_kind(input, import_row_of_members(line, out_row, reason), reason);
@@ -508,6 +525,11 @@ static bool begin_document(struct import_input *input, char *reason)
 
 static enum import_step end_document(struct import_input *input, char *reason)
 {
+    struct strbuf wrapper = {};
+    if (!input->is_chosen && json_wrapper_explain(&input->wrapper, &wrapper)) {
+        strbuf_add(&wrapper, bytes_of("\n--format object stores its members as they are."));
+        return fail_with(&wrapper, reason);
+    }
     if (!skip_token(input, EOF)) {
         bool is_line = input->format == IMPORT_OBJECT && input->next == '{';
         if (!is_line) return fail_syntax(input, ": expected the end of the file", reason);
@@ -548,53 +570,25 @@ static enum import_step next_of_document(struct import_input *input, struct impo
 
 /* ---- .env files ---- */
 
-/* Returns a table with the last line of each name. An error is reported when the rows are read. */
-static json_t *find_last_lines(struct bytes text)
-{
-    json_t *lines = json_object();
-    struct config_file env;
-    for (config_file_begin(&env, text, CONFIG_ENV); config_file_next(&env);) {
-        int rc = json_object_set_new(lines, (const char *)env.name.data, json_integer(env.line));
-        TL_ASSERT(rc == 0);
-    }
-    config_file_end(&env);
-    return lines;
-}
-
-/* Reads the next setting that no later line overrides. */
-static bool next_setting(struct import_input *input)
-{
-    struct config_file *env = &input->env;
-    while (config_file_next(env)) {
-        const json_t *last = json_object_get(input->last_lines, (const char *)env->name.data);
-        if (json_integer_value(last) == env->line) return true;
-    }
-    return false;
-}
-
 static enum import_step next_variable(struct import_input *input, struct import_row *out_row,
                                       char *reason)
 {
-    struct config_file *env = &input->env;
     if (!input->is_begun) {
         input->is_begun = true;
         while (input->next != EOF && !input->is_too_long) keep(input, buffered(input).count);
-        config_file_begin(env, strbuf_bytes(&input->item), CONFIG_ENV);
-        input->last_lines = find_last_lines(strbuf_bytes(&input->item));
+        if (input->is_too_long) {
+            return explain(IMPORT_STEP_FAILED, reason, "an .env file has at most %u MiB",
+                           IMPORT_ITEM_BYTES_MAX >> 20);
+        }
+        env_file_init(&input->env, strbuf_bytes(&input->item),
+                      input->is_chosen ? NULL : input->path);
     }
-    if (input->is_too_long) {
-        return explain(IMPORT_STEP_FAILED, reason, "an .env file has at most %u MiB",
-                       IMPORT_ITEM_BYTES_MAX >> 20);
-    }
+    if (input->env.error.count > 0) return fail_with(&input->env.error, reason);
 
-    if (!next_setting(input)) {
-        if (env->error.count == 0) return IMPORT_STEP_END;
-        return explain(IMPORT_STEP_FAILED, reason, "line %u: %s", env->line,
-                       (const char *)env->error.data);
-    }
-    input->position = env->line;
-    enum import_kind kind =
-        import_row_of_text(strbuf_bytes(&env->name), strbuf_bytes(&env->value), out_row, reason);
+    struct env_variable variable;
+    if (!env_file_next(&input->env, &variable)) return IMPORT_STEP_END;
+    input->position = variable.line;
+    enum import_kind kind = import_row_of_text(variable.name, variable.value, out_row, reason);
     return kind == IMPORT_ROW ? IMPORT_STEP_ROW : IMPORT_STEP_REFUSED;
 }
 
@@ -602,7 +596,9 @@ static enum import_step next_variable(struct import_input *input, struct import_
 
 void import_input_init(struct import_input *input, FILE *in, FILE *copy)
 {
-    *input = (struct import_input){.in = in, .copy = copy, .place = JSON_PLACE_FIRST};
+    *input = (struct import_input){.in = in, .copy = copy, .path = "", .place = JSON_PLACE_FIRST};
+    struct stat status;
+    input->is_stream = fstat(fileno(in), &status) != 0 || !S_ISREG(status.st_mode);
     advance(input, 0);
     struct bytes head = buffered(input);
     input->encoding_error = utf8_begin_file(&head);
@@ -617,6 +613,7 @@ void import_input_init(struct import_input *input, FILE *in, FILE *copy)
 bool import_input_choose(struct import_input *input, const char *path, const char *format,
                          char out_reason[IMPORT_REASON_BYTES])
 {
+    input->path = path;
     input->is_chosen = format != NULL;
     input->format = input->is_chosen ? import_format_parse(format, out_reason)
                                      : import_format_detect(buffered(input), path, input->refusal);
@@ -628,8 +625,7 @@ void import_input_deinit(struct import_input *input)
     strbuf_clear(&input->item);
     strbuf_clear(&input->name);
     strbuf_clear(&input->scope);
-    config_file_end(&input->env);
-    json_decref(input->last_lines);
+    env_file_deinit(&input->env);
 }
 
 static bool has_lines(const struct import_input *input)
@@ -654,12 +650,12 @@ enum import_step import_input_next(struct import_input *input, struct import_row
         step = next_of_document(input, out_row, out_reason);
     }
 
-    /* To the parsers, a read error and the limit of the copy look like the end of the file, so
+    /* To the parsers, a read error and the limit of a stream look like the end of the file, so
      * their reason is replaced. */
     if (is_endless(input)) {
         if (step == IMPORT_STEP_ROW) import_row_clear(out_row);
         step = explain(IMPORT_STEP_FAILED, out_reason, "%s %" PRIu64 " does not end within %u MiB",
-                       import_input_unit(input), position, IMPORT_COPY_BYTES_MAX >> 20);
+                       import_input_unit(input), position, IMPORT_STREAM_BYTES_MAX >> 20);
     } else if (step == IMPORT_STEP_ROW) {
         out_row->position = input->position;
         input->leases_count += out_row->is_leased;
@@ -667,7 +663,7 @@ enum import_step import_input_next(struct import_input *input, struct import_row
         step = explain(IMPORT_STEP_FAILED, out_reason, "%s", strerror(errno));
     }
     input->entries_count += step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED;
-    input->copied_bytes = 0;
+    input->streamed_bytes = 0;
     return step;
 }
 

@@ -11,13 +11,14 @@
 #include <stdio.h>
 
 #include "../../http/syntax/json.h"
+#include "../formats/env_file.h"
+#include "../formats/json_wrapper.h"
 #include "import_format.h"
-#include "trilith/base/config_file.h"
 
 /* The largest value fits even if each byte is written as \u0000. */
 #define IMPORT_ITEM_BYTES_MAX (16u * 1024u * 1024u)
-/* The most bytes that are copied for one line or entry. A stream may never end either of them. */
-#define IMPORT_COPY_BYTES_MAX (2 * IMPORT_ITEM_BYTES_MAX)
+/* The most bytes of a stream for one line or entry, because it may never end either of them. */
+#define IMPORT_STREAM_BYTES_MAX (2 * IMPORT_ITEM_BYTES_MAX)
 #define IMPORT_BUFFER_BYTES 16384u
 
 struct import_input {
@@ -30,32 +31,35 @@ struct import_input {
     uint64_t values_count;     /* the rows of etcd or Consul that had a value */
     uint64_t flags_count;      /* the rows that had flags in Consul */
     uint64_t entries_count;    /* the lines or entries with a key */
+    bool is_scan;              /* true if the lines are those of a scan, which has no last line */
     bool has_other_shape;      /* true if the input has failed at JSON that is no entry */
     /* The remaining fields are private. */
     char refusal[IMPORT_REASON_BYTES]; /* why the format is IMPORT_UNKNOWN */
     const char *encoding_error;        /* NULL unless the input is UTF-16 or UTF-32 */
+    const char *path;                  /* borrowed */
+    bool is_stream;                    /* true unless `in` is a regular file */
     bool is_chosen;                    /* true if the user has named the format */
     uint64_t encoded_count; /* the first entries of an array, as far as they look like etcd's */
     uint8_t buffer[IMPORT_BUFFER_BYTES]; /* the last block that was read */
     size_t buffer_count;
     size_t buffer_at;             /* the index of the next byte */
-    size_t copied_bytes;          /* the bytes that were copied since the last line or entry */
+    size_t streamed_bytes;        /* the bytes of a stream since the last line or entry */
     int next;                     /* the next byte, or EOF */
     struct strbuf item;           /* the current line or JSON value */
     struct json_place item_place; /* where the item begins */
     struct json_place place;      /* the place of buffer[place_at] */
     size_t place_at;
-    bool is_free_form;      /* true if brackets delimit the objects, instead of line ends */
-    bool is_too_long;       /* true if the item was cut at IMPORT_ITEM_BYTES_MAX */
-    bool is_begun;          /* true after the first bracket, or when an .env file has been read */
-    bool is_in_list;        /* true inside the array of entries, or the object of keys */
-    bool is_first;          /* true before the list's first entry */
-    bool has_parsed_entry;  /* true after the first entry that was not too long */
-    bool has_more;          /* true if etcd has more keys than it returned */
-    struct strbuf name;     /* the name of the current member of an object of keys */
-    struct strbuf scope;    /* the partition and namespace of Consul's first entry */
-    struct config_file env; /* reads `item` */
-    struct json_t *last_lines; /* owned; the last line of each name in `env` */
+    bool is_free_form;     /* true if brackets delimit the objects, instead of line ends */
+    bool is_too_long;      /* true if the item was cut at IMPORT_ITEM_BYTES_MAX */
+    bool is_begun;         /* true after the first bracket, or when an .env file has been read */
+    bool is_in_list;       /* true inside the array of entries, or the object of keys */
+    bool is_first;         /* true before the list's first entry */
+    bool has_parsed_entry; /* true after the first entry that was not too long */
+    bool has_more;         /* true if etcd has more keys than it returned */
+    struct strbuf name;    /* the name of the current member of an object of keys */
+    struct strbuf scope;   /* the partition and namespace of Consul's first entry */
+    struct env_file env;
+    struct json_wrapper_survey wrapper; /* the members of an object of keys */
 };
 
 enum import_step {
@@ -67,9 +71,9 @@ enum import_step {
 
 /* `copy` may be NULL. The caller checks it for write errors. */
 void import_input_init(struct import_input *input, FILE *in, FILE *copy);
-/* Chooses the format before the first row is read. `path` is the name of the file, and `format` is
- * the text of --format, or NULL to detect the format. Returns false, with a reason, if no format
- * has that name. */
+/* Chooses the format before the first row is read. `path` is the name of the file, and stays
+ * borrowed. `format` is the text of --format, or NULL to detect the format. Returns false, with a
+ * reason, if no format has that name. */
 bool import_input_choose(struct import_input *input, const char *path, const char *format,
                          char out_reason[IMPORT_REASON_BYTES]);
 void import_input_deinit(struct import_input *input);

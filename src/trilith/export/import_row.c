@@ -299,6 +299,7 @@ enum import_kind import_row_parse(const char *line, size_t line_bytes, struct im
     if (is_leased) members[IMPORT_TTL] = bytes_of(""); /* --leased keep makes the key permanent. */
     enum import_kind kind = import_row_of_members(members, out_row, out_reason);
     out_row->is_leased = is_leased;
+    out_row->is_scan = is_scan;
     out_row->is_foreign |= is_scan;
     return kind;
 }

@@ -26,6 +26,7 @@ struct import_row {
     bool is_key_only;   /* true if etcd gave no value: an empty value, or --keys-only */
     bool is_leased;     /* true if the key has a lease in etcd, or in a scan */
     bool is_foreign;    /* true if the line has something that an export never has */
+    bool is_scan;       /* true if the line has a revision, as in a scan */
     bool may_be_equal;  /* true if the key has the row's value, but may have an expiry */
     bool is_settled;    /* true if the row needs no further request */
     bool is_in_doubt;   /* true if a write of the row has had an unknown outcome */

@@ -247,7 +247,11 @@ def test_own_scan_keeps_its_keys(keys, tmp_path):
     keys.put("a", "2")
 
     keys.sync(1, "--skip-expiring", "-", "--yes", input=scan)
-    keys.sync(0, "already have the prefix", "-", "--yes", "--skip-expiring", input=scan)
+    words = "-", "--yes", "--skip-expiring"
+    cut_off = b"".join(scan.splitlines(keepends=True)[:2])
+    keys.sync(1, "even if the scan has failed", *words, input=cut_off)
+    assert keys.values() == {"a": "2", "b": b"\xff"}
+    keys.sync(0, "already have the prefix", *words, "--format=lines", input=scan)
     assert keys.values() == {"a": "1", "b": b"\xff"}
 
 

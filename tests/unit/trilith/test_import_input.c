@@ -186,7 +186,6 @@ Test(import_input, an_env_file_is_read)
     expect("A=1 # note\nB = \"x\\ny \n#z\"\nexport c.d='$e\\'\nF=\nG=#fff\n",
            "A=1 B=x\ny \n#z c.d=$e\\ F= G=#fff end", NULL);
     expect("A=1\nB=2\nA=3\n", "B=2 A=3 end", NULL);
-    expect("A=1\n\nB=${A}\n", "A=1 failed", "line 3: B: $ is not expanded");
     expect("A=\"`id`\"\n", "failed", "` is not expanded");
     expect("A=\"C:\\temp\"\n", "failed", "single quotes");
     expect("A=\"1\nB=2\n", "failed", "line 1: A: the closing quote is missing");
@@ -194,6 +193,138 @@ Test(import_input, an_env_file_is_read)
     expect("A=\xe9\n", "failed", "not UTF-8");
     path = "app.env";
     expect("A: 1\n", "failed", "line 1: expected NAME=VALUE");
+}
+
+Test(import_input, references_to_earlier_lines_are_expanded)
+{
+    expect("A=1\nE=\nB=${A}x$A-$E.\nC=\"$B ${A}\\$A\"\nD='$A'\nF=5$\n",
+           "A=1 E= B=1x1-. C=1x1-. 1$A D=$A F=5$ end", NULL);
+    expect("A=1\nB=$A\nA=${A}2\n", "B=1 A=12 end", NULL);
+    expect("A='~$B'\nB=$A\n", "A=~$B B=~$B end", NULL);
+
+    static const char *const values[] = {"$C",  "\"${C}\"", "$B",  "$Ax", "${A:-x}", "${A",
+                                         "${}", "$(id)",    "$$A", "$1",  "\\$A",    "x'$A'"};
+    for (size_t i = 0; i < TL_COUNT_OF(values); i++) {
+        char text[64];
+        (void)snprintf(text, sizeof text, "A=1\n1=1\nB=%s\nC=1\n", values[i]);
+        expect(text, "failed", "line 3: B: ");
+    }
+}
+
+Test(import_input, references_cannot_grow_without_bound)
+{
+    struct strbuf text = {};
+    strbuf_printf(&text, "A=x\n");
+    for (int i = 0; i < 64; i++) strbuf_printf(&text, "A=$A$A\n");
+    expect((const char *)text.data, "failed", "line 25: the references to earlier lines add more");
+    strbuf_clear(&text);
+}
+
+Test(import_input, a_file_that_its_own_program_reads_differently_is_refused)
+{
+    static const char *const cases[][4] = {
+        {"a.properties", "#Sat\nurl=a\\:b\n", "Java properties", "line 2 has a backslash"},
+        {"a.properties", "hall=Hall #4\n", "Java properties", "a # after"},
+        {"a.properties", "a=\"b\"\n", "Java properties", "quotes"},
+        {"a.PROPERTIES", "a=b \r\n", "Java properties", "white space at its end"},
+        {"a.properties", "a=1\nb=${a}\n", "Java properties", "a $"},
+        {"a.properties", ";a=1\nb=1\n", "Java properties", "line 1 has a semicolon"},
+        {"a.properties", "a: 1\n", "Java properties", "line 1: expected"},
+        {"a.properties", "a=\xe9\n", "Java properties", "iconv"},
+        {"-", "a=Gr\\u00FC\n", "Java properties", "--format env"},
+        {"-", "a = 1 ; one\n", "INI file", "line 1"},
+        {"-", "# a\n[db]\nhost = \"db1\"\n", "TOML, an INI file", "line 2 begins a section"},
+        {"a.toml", "a = 1\n[[db]]\n", "TOML", "tomllib"},
+        {"a.toml", "a = 1_000\n", "TOML", "no string"},
+        {"a.toml", "a = ['x']\n", "TOML", "no string"},
+        {"a.toml", "a = 1\nb = \"$a\"\n", "TOML", "line 2 has a $"},
+        {"a.tfvars", "a = var.b\n", "HCL", "no string"},
+        {"settings.py", "A = 'x\\n'\n", "source files", "a backslash"},
+        {"php.ini", "a = 1;one\n", "INI files", "a semicolon"},
+        {"setup.cfg", "a = 1\n  b = 2\n", "INI files", "line 2 has an indentation"},
+        {"a.service", "[Service]\nEnvironment=A=1\n", "systemd units", "a section"},
+        {"a.sh", "A=1 B=2\n", "shell scripts", "white space"},
+        {"a.sh", "A=1;B=2\n", "shell scripts", "special character"},
+        {"a.sh", "A=x\"y\"\n", "shell scripts", "quotes"},
+        {"a.sh", "A=(1)\n", "shell scripts", "special character"},
+        {"a.sh", "A=\"$?\"\n", "shell scripts", "special character"},
+        {"dir/.envrc", "A = 1\n", "shell scripts", "beside ="},
+        {"-", "#!/bin/sh\nA=\"x\\ny\"\n", "shell scripts", "line 2 has \\n"},
+        {"-", "#!/bin/sh\nset -e\n", "shell scripts", "line 2: expected"},
+        {"dir/Makefile", "A = x#y\n", "Makefiles", "a #"},
+        {"a.mk", "# a \\\nA = 1\n", "Makefiles", "line 1 has a backslash"},
+        {"a.mk", "A := 1\n", "Makefiles", "line 1: expected"},
+        {"env.list", "A=\"1\"\n", "Docker", "quotes"},
+        {"-", "<?xml version=\"1.0\"?>\n", "XML", "line 1"},
+        {"a.conf", "a=x\\ty\n", "programs read", "a backslash"},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        path = cases[i][0];
+        expect(cases[i][1], "failed", cases[i][2]);
+        cr_assert_not_null(strstr(reason, cases[i][3]), "%s", reason);
+    }
+
+    path = "a.properties";
+    format = "env";
+    expect("hall=Hall #4\n", "hall=Hall end", NULL);
+}
+
+Test(import_input, a_file_that_its_own_program_reads_alike_is_accepted)
+{
+    static const char *const cases[][3] = {
+        {"a.properties", "# C:\\\n a.b = x y#z;\r\nc=\n", "a.b=x y#z; c= end"},
+        {"a.toml", "a = \"x\\ny\" # one\nb = 1.10\nc = '$d\\'\n", "a=x\ny b=1.10 c=$d\\ end"},
+        {"a.ini", "; one\na = 5% b\n", "a=5% b end"},
+        {"a.sh", "#!/bin/sh\nexport A=1 # it's a-b\nB=\"$A\n;\\\\n\"\nC='(\\n)'\n",
+         "A=1 B=1\n;\\n C=(\\n) end"},
+        {"Makefile", "export A = -O2 -g\n", "A=-O2 -g end"},
+        {"a.sh/.env.local", "A=\\\\host ; b #4\n", "A=\\\\host ; b end"},
+        {"-", "A=C:\\temp # a ; b\\:\nB= # a ;\nC='\\: ;'\n", "A=C:\\temp B= C=\\: ; end"},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        path = cases[i][0];
+        expect(cases[i][1], cases[i][2], NULL);
+    }
+}
+
+Test(import_input, an_error_document_is_refused)
+{
+    static const char *const texts[] = {
+        "{\"errors\":[\"denied\"]}",
+        "{\"error\":{\"code\":403}}",
+        "{\"Message\":\"Forbidden\"}",
+        "{\"__type\":\"Denied\",\"message\":\"no\"}",
+        "{\"data\":null,\"errors\":[]}",
+        "{\"type\":\"a\",\"title\":\"b\",\"status\":403,\"detail\":\"c\"}",
+        "{\"kind\":\"Status\",\"apiVersion\":\"v1\",\"metadata\":{}}"};
+    for (size_t i = 0; i < TL_COUNT_OF(texts); i++) {
+        cr_assert_not_null(strstr(read_all(texts[i], strlen(texts[i])), "failed"), "%s", texts[i]);
+        cr_assert_not_null(strstr(reason, "an error document"), "%s", reason);
+    }
+
+    expect("{\"MESSAGE\":\"hi\"}", "MESSAGE=hi end", NULL);
+    expect("{\"error\":1,\"host\":2}", "error=1 host=2 end", NULL);
+    expect("{\"data\":{\"a\":1},\"kind\":2}", "data={\"a\":1} kind=2 end", NULL);
+    format = "object";
+    expect(texts[0], "errors=[\"denied\"] end", NULL);
+}
+
+Test(import_input, a_wrapper_is_recognized_beyond_the_first_block)
+{
+    char *text;
+    cr_assert_gt(asprintf(&text, "{\"apiVersion\":1,\"data\":{},%*s\"kind\":\"ConfigMap\"}",
+                          (int)IMPORT_BUFFER_BYTES, ""),
+                 0);
+    expect(text, "apiVersion=1 data={} kind=ConfigMap failed", "jq '.data'");
+    free(text);
+}
+
+Test(import_input, the_last_line_of_an_export_may_name_its_cluster)
+{
+    expect("{\"key\":\"a\",\"value\":\"1\"}\n{\"keys\":1,\"cluster_id\":\"5f\"}\n", "a=1 end",
+           NULL);
+    expect("{\"keys\":0,\"cluster_id\":\"5f\"}\n", "end", NULL);
+    expect("{\"cluster_id\":\"5f\"}\n", "cluster_id=5f end", NULL);
 }
 
 Test(import_input, other_formats_are_refused_by_name)
@@ -265,11 +396,14 @@ Test(import_input, an_oversized_entry_is_skipped_in_bounded_memory)
     free(text);
 }
 
+static size_t repeated_bytes;
+
 /* Reads from a stream that has the text of `cookie`, and then repeats its last byte for 64 MiB. */
 static ssize_t read_repeating(void *cookie, char *data, size_t count)
 {
     const char **text = cookie;
-    if (ftello(input.copy) > 4 * IMPORT_ITEM_BYTES_MAX) return 0;
+    if (repeated_bytes > 4 * IMPORT_ITEM_BYTES_MAX) return 0;
+    repeated_bytes += count;
     for (size_t i = 0; i < count; i++) {
         data[i] = **text;
         if ((*text)[1] != '\0') ++*text;
@@ -277,18 +411,19 @@ static ssize_t read_repeating(void *cookie, char *data, size_t count)
     return (ssize_t)count;
 }
 
-Test(import_input, an_endless_line_or_entry_is_not_copied_for_ever)
+Test(import_input, an_endless_line_or_entry_is_not_read_for_ever)
 {
     const char *texts[] = {"{\"key\":\"a", "{\"keys\":0}\n ", "[{\"key\":\"a", "[ ", "{\"kvs\":[["};
     for (size_t i = 0; i < TL_COUNT_OF(texts); i++) {
         FILE *in = fopencookie(&texts[i], "r", (cookie_io_functions_t){.read = read_repeating});
-        FILE *copy = tmpfile();
+        FILE *copy = i % 2 == 1 ? tmpfile() : NULL; /* A sync makes no copy. */
+        repeated_bytes = 0;
         struct import_row row;
         import_input_init(&input, in, copy);
         cr_assert_eq(import_input_next(&input, &row, reason), IMPORT_STEP_FAILED);
         cr_assert_not_null(strstr(reason, " 1 does not end within 32 MiB"), "%s", reason);
-        cr_assert_lt(ftello(copy), 3 * IMPORT_ITEM_BYTES_MAX);
+        cr_assert_lt(repeated_bytes, 3 * IMPORT_ITEM_BYTES_MAX);
         import_input_deinit(&input);
-        cr_assert(fclose(in) == 0 && fclose(copy) == 0);
+        cr_assert(fclose(in) == 0 && (copy == NULL || fclose(copy) == 0));
     }
 }
