@@ -16,6 +16,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
+#include <sys/wait.h>
 #include <unistd.h>
 #include <uv.h>
 
@@ -232,6 +233,15 @@ static void handle_signals(const struct options *options)
         rc = is_ignored(stop_signals[i]) ? 0 : sigaction(stop_signals[i], &early, NULL);
         TL_ASSERT(rc == 0);
     }
+}
+
+/* Lets the kernel reap the orphans that process 1 of a container inherits, such as the children of
+ * killed probes. The node has no children of its own, so it needs no exit codes. */
+static void reap_orphans(void)
+{
+    if (getpid() != 1) return;
+    (void)signal(SIGCHLD, SIG_IGN);                  /* cannot fail for this signal */
+    while (waitpid(-1, NULL, WNOHANG) > 0) continue; /* those that have ended before */
 }
 
 static void raise_files_limit(void)
@@ -876,6 +886,7 @@ int main(int argc, char **argv)
 
     backoff_init(options->data_dir);
     handle_signals(options);
+    reap_orphans();
     heap_tune_for_opening(options->node.limits_divisor);
     if (log_relay_start() != TL_OK) log_event(LOG_LEVEL_WARN, "no_log_relay", NULL);
 

@@ -1,5 +1,5 @@
 """Tests `trilith` as the command of a container, which namespaces imitate: it is process 1, and has
-a read-only root and no home."""
+a read-only root and no home. Tests `trilithd` as process 1 too."""
 
 import contextlib
 import os
@@ -37,10 +37,15 @@ def container(node, *words):
             process.kill()
 
 
+def children_of(pid):
+    with open(f"/proc/{pid}/task/{pid}/children") as file:
+        return [int(word) for word in file.read().split()]
+
+
 def stop(process, number=signal.SIGTERM):
     """Sends a signal to process 1, and returns its exit code."""
-    with open(f"/proc/{process.pid}/task/{process.pid}/children") as file:
-        os.kill(int(file.read()), number)
+    [init] = children_of(process.pid)
+    os.kill(init, number)
     return process.wait(PATIENCE)
 
 
@@ -58,6 +63,22 @@ def test_a_verb_with_a_handler_cleans_up(node):
         assert process.stdout.readline() == "held\n"
         assert stop(process) == 7
     assert node.get("door").status == 404
+
+
+def test_the_server_reaps_orphans(new_cluster):
+    """Process 1 inherits two children: one has ended, and the test kills the other."""
+    cluster = new_cluster(1, start=False)
+    [server] = cluster.nodes
+    server.wrapper = ["unshare", *USER_NAMESPACE * has_user_namespaces(), "--pid", "--kill-child"]
+    server.wrapper += ["sh", "-c", '(sleep 600 &); sleep 0 & exec "$@"', "sh"]
+    server.start()
+    cluster.wait_ready()
+
+    [init] = children_of(server.process.pid)
+    wait_for(lambda: len(children_of(init)) == 1, PATIENCE, "one orphan", server)
+    os.kill(children_of(init)[0], signal.SIGKILL)
+    wait_for(lambda: not children_of(init), PATIENCE, "no zombie", server)
+    server.kill()
 
 
 def test_a_verb_finds_a_place_for_temporary_files(node):
