@@ -6,6 +6,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "trilith/base/utf8.h"
+
 const char *tl_err_text(enum tl_err err)
 {
     switch (err) {
@@ -33,12 +35,9 @@ const char *tl_err_name(enum tl_err err)
 /* A fault is printed in double quotes (log.h), and the operator may choose any file name. */
 static void make_quotable(char *text)
 {
+    utf8_mask_unprintable(text);
     for (; *text != '\0'; text++) {
-        if (*text == '"') {
-            *text = '\'';
-        } else if ((unsigned char)*text < ' ') {
-            *text = '?';
-        }
+        if (*text == '"') *text = '\'';
     }
 }
 

@@ -8,6 +8,7 @@
 
 #include "trilith/base/clock.h"
 #include "trilith/base/size.h"
+#include "trilith/base/utf8.h"
 
 #define WHAT_COLUMNS 20
 #define BAR_CELLS 40
@@ -27,6 +28,7 @@ struct progress progress_begin(uint64_t first, const char *format, ...)
     va_start(args, format);
     (void)vsnprintf(progress.what, sizeof progress.what, format, args);
     va_end(args);
+    utf8_mask_unprintable(progress.what);
     return progress;
 }
 
@@ -67,7 +69,7 @@ static void draw(const struct progress *progress, uint64_t part, uint64_t all, i
     (void)dprintf(STDERR_FILENO, "\r%-*s [%.*s%*s] %3d %%%s%s%s\033[K", what_columns,
                   progress->what, cells, "########################################",
                   cells_count - cells, "", (int)(share * 100),
-                  progress->note[0] != '\0' ? "  " : "", progress->note, left);
+                  progress->note[0] != '\0' ? "  " : "", utf8_masked_of(progress->note).text, left);
 }
 
 bool progress_draw(void *context, uint64_t done, uint64_t end)

@@ -50,16 +50,67 @@ bool utf8_is_valid(struct bytes text)
     return utf8_valid_count(text) == text.count;
 }
 
+/* ---- text for people ---- */
+
+/* The other invisible characters are part of ordinary text: joiners in Persian and in emoji, tags
+ * in flags, the zero-width space in Thai and Khmer. All codes fit into one escape of JSON. */
+static const struct {
+    uint16_t first, last;
+} controls[] = {
+    {0x0000, 0x001f}, /* C0 */
+    {0x007f, 0x009f}, /* DEL and C1 */
+    {0x061c, 0x061c}, /* the Arabic letter mark */
+    {0x200e, 0x200f}, /* the marks of both directions */
+    {0x2028, 0x202e}, /* the separators of lines and paragraphs; embeddings and overrides */
+    {0x2066, 0x206f}, /* isolates; deprecated controls of mirroring and shaping */
+    {0xfeff, 0xfeff}, /* the byte-order mark */
+    {0xfff9, 0xfffb}, /* the delimiters of annotations, which a display may hide */
+};
+
+size_t utf8_control(const uint8_t *at, size_t left_bytes, uint32_t *out_code)
+{
+    size_t count = utf8_sequence(at, left_bytes);
+    if (count == 0) return 0;
+    uint32_t code = count == 1 ? at[0] : at[0] & (0x7fu >> count);
+    for (size_t i = 1; i < count; i++) code = code << 6 | (at[i] & 0x3fu);
+
+    for (size_t i = 0; i < TL_COUNT_OF(controls) && code >= controls[i].first; i++) {
+        if (code > controls[i].last) continue;
+        if (out_code != NULL) *out_code = code;
+        return count;
+    }
+    return 0;
+}
+
 void utf8_mask_unprintable(char *text)
 {
     size_t count = strlen(text);
     for (size_t i = 0; i < count;) {
         const uint8_t *at = (const uint8_t *)text + i;
         size_t sequence = utf8_sequence(at, count - i);
-        bool is_control = at[0] < 0x20 || at[0] == 0x7f || (at[0] == 0xc2 && at[1] < 0xa0);
-        if (sequence == 0 || is_control) text[i] = '?';
+        if (sequence == 0 || utf8_control(at, count - i, NULL) > 0) text[i] = '?';
         i += text[i] == '?' ? 1 : sequence;
     }
+}
+
+void utf8_mask_lines(char *text, size_t count)
+{
+    for (size_t at = 0; at < count; at++) {
+        size_t end = at + strcspn(text + at, "\n");
+        bool is_newline = text[end] == '\n';
+        text[end] = '\0';
+        utf8_mask_unprintable(text + at);
+        if (end < count) text[end] = is_newline ? '\n' : '?';
+        at = end;
+    }
+}
+
+struct utf8_masked utf8_masked_of(const char *text)
+{
+    struct utf8_masked result = {};
+    memcpy(result.text, text, strnlen(text, sizeof result.text - 1));
+    utf8_mask_unprintable(result.text);
+    return result;
 }
 
 /* ---- text files ---- */

@@ -4,6 +4,8 @@
  * or the value of an attribute, and nothing else.
  */
 
+import {printableLine} from "./bytes.js";
+
 const SVG_NAMESPACE = "http://www.w3.org/2000/svg";
 
 /** @type {(id: string) => any} */
@@ -11,11 +13,14 @@ export const $ = id => document.getElementById(id);
 
 const isAbsent = value => value === null || value === undefined || value === false;
 
+/* Any report may quote a name whose direction controls would reorder the text around it. */
+const inOrder = value => String(value).replace(/\p{Bidi_Control}/gu, printableLine);
+
 function nodesOf(children) {
     return children
         .flat(Infinity)
         .filter(child => !isAbsent(child) && child !== "")
-        .map(child => (child instanceof Node ? child : new Text(child)));
+        .map(child => (child instanceof Node ? child : new Text(inOrder(child))));
 }
 
 function fill(element, {key, onclick, ...attributes}, children) {

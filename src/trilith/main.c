@@ -192,7 +192,7 @@ int main(int argc, char **argv)
     }
     temporary_set_fallback();
     static_program_init();
-    report_mask_stderr();
+    std_streams_mask_stderr(STDERR_MANY_LINES);
     warn_of_unknown_variables();
     struct cli cli = {
         .format = isatty(STDOUT_FILENO) != 0 ? CLI_FORMAT_TABLE : CLI_FORMAT_RAW,

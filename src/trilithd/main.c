@@ -859,12 +859,13 @@ int main(int argc, char **argv)
     char message[OPTIONS_MESSAGE_BYTES];
     if (std_streams_hold() != TL_OK) return EXIT_FAILED;
     static_program_init();
+    std_streams_mask_stderr(STDERR_ONE_LINE);
 
     enum tl_err err = options_parse(argc, argv, environ, machine_memory_bytes(), options, message);
     if (err != TL_OK || !may_open(options, message) ||
         !machine_fit_maps(options, is_sharded(options), message)) {
-        (void)fprintf(stderr, "trilithd: %s\nTry `trilithd --help' for more information.\n",
-                      message);
+        (void)fprintf(stderr, "trilithd: %s\n", message);
+        (void)fputs("Try `trilithd --help' for more information.\n", stderr);
         return err == TL_ERR_NOT_FOUND ? EXIT_FAILED : EXIT_USAGE;
     }
     if (!arm_crash_point()) {

@@ -10,6 +10,7 @@
 #include <netdb.h>
 #include <signal.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -19,6 +20,7 @@
 #include "trilith/base/address.h"
 #include "trilith/base/fault_command.h"
 #include "trilith/base/log.h"
+#include "trilith/base/utf8.h"
 
 #define LINE_BYTES 1024u
 #define WORDS_MAX 8
@@ -124,14 +126,18 @@ static void print_error(FILE *stream)
     (void)printf("%.*s\n", (int)strcspn(message, "\""), message);
 }
 
+/* Prints the body, which may contain keys and values. */
 static void print_body(FILE *stream)
 {
-    char part[LINE_BYTES];
+    char *line = NULL;
+    size_t capacity = 0;
     char last = '\0';
-    for (size_t count; (count = fread(part, 1, sizeof part, stream)) > 0;) {
-        (void)fwrite(part, 1, count, stdout); /* an error has no consequences */
-        last = part[count - 1];
+    for (ssize_t count; (count = getline(&line, &capacity, stream)) > 0;) {
+        if (isatty(STDOUT_FILENO) == 1) utf8_mask_lines(line, (size_t)count);
+        (void)fwrite(line, 1, (size_t)count, stdout); /* an error has no consequences */
+        last = line[count - 1];
     }
+    free(line);
     if (last != '\n') (void)printf("\n");
 }
 

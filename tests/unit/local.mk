@@ -13,7 +13,7 @@ tests_unit_test_base_SOURCES = tests/unit/base/test_address.c tests/unit/base/te
     tests/unit/base/test_size.c tests/unit/base/test_decimal.c tests/unit/base/test_ascii.c \
     tests/unit/base/test_duration.c tests/unit/base/test_fault_command.c \
     tests/unit/base/test_hash.c tests/unit/base/test_histogram.c tests/unit/base/test_log.c \
-    tests/unit/base/test_std_streams.c tests/unit/base/test_directory.c
+    tests/unit/base/test_std_streams.c tests/unit/base/test_directory.c tests/unit/base/test_utf8.c
 tests_unit_test_base_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_base_LDADD = libbase.a $(UNIT_LIBS)
 

@@ -1,4 +1,4 @@
-/* std_streams.h - keeps descriptors 0, 1 and 2 from being used for other files.
+/* std_streams.h - keeps descriptors 0, 1 and 2 from being used for other files, and masks stderr.
  *
  * Role:       A program may be started with some of its standard streams closed. The next file or
  *             socket that it opens would get their numbers, and a log line for stderr would be
@@ -16,5 +16,14 @@
  *
  * TL_ERR_IO  a closed stream cannot be opened (no /dev/null): the program must not continue. */
 enum tl_err std_streams_hold(void);
+
+enum stderr_writes {
+    STDERR_ONE_LINE,   /* A newline passes only at the end of a write. */
+    STDERR_MANY_LINES, /* All newlines pass, and PROGRESS_CLEAR at the beginning of a write. */
+};
+
+/* Replaces `stderr` with a stream that masks control characters and invalid UTF-8, so that no key,
+ * file name or argument can control the terminal, even in a message of the C library. */
+void std_streams_mask_stderr(enum stderr_writes writes);
 
 #endif

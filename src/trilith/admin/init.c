@@ -12,10 +12,11 @@
 #include "../common/report.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/strbuf.h"
+#include "trilith/base/utf8.h"
 
 static bool fail(const char *path, const char *reason)
 {
-    (void)fprintf(stderr, "trilith: init: %s: %s\n", path, reason);
+    (void)fprintf(stderr, "trilith: init: %s: %s\n", utf8_masked_of(path).text, reason);
     return false;
 }
 

@@ -8,6 +8,7 @@
 #include "../cluster/cluster.h"
 #include "trilith/wire/token.h"
 #include "trilith/base/strbuf.h"
+#include "trilith/base/utf8.h"
 #include "trilith/security/secret.h"
 
 #define PATH "/v1/tokens"
@@ -207,7 +208,7 @@ static int remove_token(const struct cli *cli, const char *name)
         (void)puts("Removed the password and the certificate of root. Its text ends only with the "
                    "secret.");
     } else {
-        (void)printf("Removed %s.\n", name);
+        (void)printf("Removed %s.\n", utf8_masked_of(name).text);
     }
     if (report_lagging(root, "token remove", "accept the token")) code = TRILITH_UNAVAILABLE;
     json_decref(root);
@@ -247,7 +248,7 @@ static int set_blocked(const struct cli *cli, const char *name, bool is_blocked)
     if (cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
     } else {
-        (void)printf("%s %s.\n", is_blocked ? "Blocked" : "Unblocked", name);
+        (void)printf("%s %s.\n", is_blocked ? "Blocked" : "Unblocked", utf8_masked_of(name).text);
     }
     bool lags = report_lagging(root, verb, is_blocked ? "accept the name" : "refuse the name");
     json_decref(root);

@@ -11,6 +11,7 @@
 #include "cluster.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/size.h"
+#include "trilith/base/utf8.h"
 #include "trilith/wire/tablet.h"
 
 #define NOTES_BYTES 65536u
@@ -544,9 +545,10 @@ static void print_backup(const char *name, const json_t *last)
     unsigned long long age_s = cli_json_number(last, "age_s");
     (void)printf("Last backup%s%s: ", before_name, name);
     cli_print_duration(age_s);
-    (void)printf(
-        " ago%s, %s, in %s\n", age_s > 2 * cli_json_number(last, "interval_s") ? " (overdue)" : "",
-        size_text_of(cli_json_number(last, "bytes")).text, cli_json_text(last, "destination"));
+    (void)printf(" ago%s, %s, in %s\n",
+                 age_s > 2 * cli_json_number(last, "interval_s") ? " (overdue)" : "",
+                 size_text_of(cli_json_number(last, "bytes")).text,
+                 utf8_masked_of(cli_json_text(last, "destination")).text);
 }
 
 static void print_archive(const json_t *archive)

@@ -339,7 +339,7 @@ struct cli_table {
 [[gnu::format(printf, 4, 5)]] void cli_table_set(struct cli_table *table, uint32_t row,
                                                  uint32_t column, const char *format, ...);
 /* Returns the byte at `at` of a UTF-8 text, or a dot if the byte belongs to a control character
- * that a terminal would interpret: C0, DEL or C1 (c2 80 to c2 9f). */
+ * (utf8_control()). */
 char cli_plain_byte(const uint8_t *text, size_t count, size_t at);
 /* Sets a cell to untrusted text, with control characters replaced by cli_plain_byte(). */
 void cli_table_set_bytes(struct cli_table *table, uint32_t row, uint32_t column, const void *bytes,
@@ -357,7 +357,8 @@ extern const struct trilith_header cli_json_headers[]; /* the headers of a reque
 struct json_t;
 /* Parses a response with keys and values, which stay exact. Returns NULL if it is not JSON. */
 struct json_t *cli_parse_items(const struct trilith_response *response);
-/* Parses any other response, and masks its control characters. Returns NULL if it is not JSON. */
+/* Parses any other response, and masks its control characters unless the output is JSON. Returns
+ * NULL if the response is not JSON. */
 struct json_t *cli_parse_json(const struct trilith_response *response);
 /* Returns a response's masked body, or prints the error and returns NULL. Sets the exit code. */
 struct json_t *cli_parse_or_report(const struct trilith_response *response,

@@ -8,6 +8,7 @@
 #include "cli.h"
 #include "endpoints.h"
 #include "node_config.h"
+#include "trilith/base/utf8.h"
 #include "trilith/client/client_credentials.h"
 #include "trilith/client/client_endpoint.h"
 
@@ -19,7 +20,8 @@ bool cli_load_credentials(struct cli *cli, const struct trilith_credentials_opti
     (void)prctl(PR_SET_DUMPABLE, 0L, 0L, 0L, 0L);
     char message[TRILITH_MESSAGE_BYTES];
     cli->credentials = trilith_credentials_create(options, message);
-    if (cli->credentials == NULL) (void)fprintf(stderr, "trilith: %s\n", message);
+    if (cli->credentials == NULL)
+        (void)fprintf(stderr, "trilith: %s\n", utf8_masked_of(message).text);
     return cli->credentials != NULL;
 }
 
@@ -83,7 +85,7 @@ static bool check_exposure(struct cli *cli)
         char endpoint[CLIENT_ENDPOINT_BYTES_MAX] = "", message[TRILITH_MESSAGE_BYTES];
         (void)client_endpoint_parse(&list, endpoint); /* choose_endpoints() has checked the list */
         if (client_check_endpoint(endpoint, cli->credentials, message)) continue;
-        (void)fprintf(stderr, "trilith: %s\n", message);
+        (void)fprintf(stderr, "trilith: %s\n", utf8_masked_of(message).text);
         return false;
     }
     return true;

@@ -18,6 +18,7 @@
 #include "trilith/base/assert.h"
 #include "trilith/base/config_file.h"
 #include "trilith/base/variables.h"
+#include "trilith/base/utf8.h"
 #include "trilith/client/client_credentials.h"
 
 [[gnu::format(printf, 2, 3)]] static bool refuse(const struct node_config *config,
@@ -25,7 +26,7 @@
 {
     va_list args;
     va_start(args, format);
-    (void)fprintf(stderr, "trilith: %s: ", config->path);
+    (void)fprintf(stderr, "trilith: %s: ", utf8_masked_of(config->path).text);
     (void)vfprintf(stderr, format, args);
     (void)fputc('\n', stderr);
     va_end(args);
@@ -313,7 +314,8 @@ static void trust_certificates(const struct node_config *config, struct cli *cli
     char message[TRILITH_MESSAGE_BYTES];
     const char *path = string_of(&config->certificate_file);
     if (!client_credentials_trust_chain(cli->credentials, path, message)) {
-        (void)fprintf(stderr, "trilith: warning: %s: tls-cert: %s\n", config->path, message);
+        (void)fprintf(stderr, "trilith: warning: %s: tls-cert: %s\n",
+                      utf8_masked_of(config->path).text, message);
     }
 }
 

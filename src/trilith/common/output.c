@@ -8,11 +8,11 @@
 #include <string.h>
 
 #include "cli.h"
+#include "report.h"
 
 #include "trilith/base/alloc.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/utf8.h"
-#include "trilith/wire/row.h"
 
 #define INPUT_BYTES_MAX (4u * 1024u * 1024u)
 
@@ -20,10 +20,7 @@ int cli_report(const struct trilith_response *response, enum trilith_status stat
                const char *what)
 {
     /* `what` may be a key, whose newlines would pass the mask of stderr. */
-    char subject[KEY_BYTES_MAX + 1];
-    (void)snprintf(subject, sizeof subject, "%s", what);
-    utf8_mask_unprintable(subject);
-    (void)fprintf(stderr, "trilith: %s: %s", subject, response->message);
+    (void)fprintf(stderr, "trilith: %s: %s", utf8_masked_of(what).text, response->message);
     if (response->code[0] != '\0' && response->http_status != 0) {
         (void)fprintf(stderr, " (%s, HTTP %d)", response->code, response->http_status);
     }
@@ -52,6 +49,7 @@ void cli_table_set(struct cli_table *table, uint32_t row, uint32_t column, const
     va_start(args, format);
     (void)vsnprintf(cell, CLI_TABLE_CELL_BYTES_MAX, format, args);
     va_end(args);
+    utf8_mask_unprintable(cell);
     size_t width = strlen(cell);
     if (width > table->widths[column]) table->widths[column] = width;
 }
@@ -59,11 +57,9 @@ void cli_table_set(struct cli_table *table, uint32_t row, uint32_t column, const
 char cli_plain_byte(const uint8_t *text, size_t count, size_t at)
 {
     TL_ASSERT(at < count);
-    uint8_t c = text[at];
-    bool is_c0 = c < 0x20 || c == 0x7f;
-    bool begins_c1 = c == 0xc2 && at + 1 < count && text[at + 1] < 0xa0;
-    bool ends_c1 = c >= 0x80 && c < 0xa0 && at > 0 && text[at - 1] == 0xc2;
-    return is_c0 || begins_c1 || ends_c1 ? '.' : (char)c;
+    size_t begin = at; /* the start of the character, which has at most four bytes */
+    while (begin > 0 && at - begin < 3 && (text[begin] & 0xc0) == 0x80) begin--;
+    return utf8_control(text + begin, count - begin, NULL) > at - begin ? '.' : (char)text[at];
 }
 
 void cli_table_set_bytes(struct cli_table *table, uint32_t row, uint32_t column, const void *bytes,
@@ -116,10 +112,12 @@ json_t *cli_parse_items(const struct trilith_response *response)
     return json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
 }
 
-/* Returns whether a field has the user's keys or values, which are escaped when they are shown. */
+/* Returns whether a field has the user's keys, values or paths, which must stay exact. They are
+ * escaped or masked when they are shown. */
 static bool is_user_data(const char *field)
 {
-    static const char *const fields[] = {"operation", "read", "read_keys", "write", "write_keys"};
+    static const char *const fields[] = {"destination", "operation", "read",
+                                         "read_keys",   "write",     "write_keys"};
     for (size_t i = 0; i < TL_COUNT_OF(fields); i++) {
         if (strcmp(field, fields[i]) == 0) return true;
     }
@@ -143,7 +141,7 @@ static void mask_strings(json_t *json)
 json_t *cli_parse_json(const struct trilith_response *response)
 {
     json_t *root = cli_parse_items(response);
-    mask_strings(root);
+    if (!report_is_json()) mask_strings(root); /* cli_write_json() escapes them instead */
     return root;
 }
 
@@ -206,14 +204,16 @@ bool cli_is_refused(const json_t *report)
 void cli_write_json(const char *text)
 {
     const char *begin = text; /* the start of the text that is not written yet */
-    for (const char *at = text; *at != '\0'; at++) {
-        bool is_c1 = (uint8_t)at[0] == 0xc2 && (uint8_t)at[1] >= 0x80 && (uint8_t)at[1] < 0xa0;
-        bool is_c0 = (uint8_t)*at < 0x20 && strchr("\t\n\r", *at) == NULL; /* in invalid JSON */
-        if (!is_c0 && !is_c1 && *at != 0x7f) continue;
+    const char *end = text + strlen(text);
+    for (const char *at = text; at < end; at++) {
+        if (*at >= ' ' && *at <= '~') continue; /* saves a call for most bytes */
+        uint32_t code;
+        size_t count = utf8_control((const uint8_t *)at, (size_t)(end - at), &code);
+        if (count == 0 || strchr("\t\n\r", *at) != NULL) continue;
         (void)fwrite(begin, 1, (size_t)(at - begin), stdout);
-        at += is_c1;
-        (void)printf("\\u%04x", (uint8_t)*at);
-        begin = at + 1;
+        (void)printf("\\u%04x", code);
+        begin = at + count;
+        at = begin - 1;
     }
     (void)fputs(begin, stdout); /* main checks stdout at the end */
 }
@@ -276,7 +276,7 @@ static bool read_file(FILE *file, const char *name, uint8_t **out_data, size_t *
     uint8_t *data = xmalloc(INPUT_BYTES_MAX + 1);
     size_t count = fread(data, 1, INPUT_BYTES_MAX + 1, file);
     if (ferror(file) != 0 || count > INPUT_BYTES_MAX) {
-        (void)fprintf(stderr, "trilith: %s: %s\n", name,
+        (void)fprintf(stderr, "trilith: %s: %s\n", utf8_masked_of(name).text,
                       ferror(file) != 0 ? strerror(errno)
                                         : "too large for a value or a transaction (over 4 MiB)");
         free(data);
@@ -292,7 +292,7 @@ bool cli_read_input(const char *path, uint8_t **out_data, size_t *out_bytes)
     if (strcmp(path, "-") == 0) return read_file(stdin, "standard input", out_data, out_bytes);
     FILE *file = fopen(path, "rbe");
     if (file == NULL) {
-        (void)fprintf(stderr, "trilith: %s: %s\n", path, strerror(errno));
+        (void)fprintf(stderr, "trilith: %s: %s\n", utf8_masked_of(path).text, strerror(errno));
         return false;
     }
     bool is_read = read_file(file, path, out_data, out_bytes);

@@ -16,6 +16,7 @@
 #include "trilith/base/assert.h"
 #include "trilith/base/directory.h"
 #include "trilith/base/variables.h"
+#include "trilith/base/utf8.h"
 
 #define OTHER_NAMES_MAX 10000u
 
@@ -30,7 +31,7 @@ static char guarded_path[PATH_MAX]; /* The signal handler removes this file. */
 static bool fail(const struct output_file *file, const char *reason)
 {
     const char *name = strcmp(file->path, "-") == 0 ? "standard output" : file->path;
-    (void)fprintf(stderr, "trilith: %s: %s: %s\n", file->verb, name, reason);
+    (void)fprintf(stderr, "trilith: %s: %s: %s\n", file->verb, utf8_masked_of(name).text, reason);
     return false;
 }
 
@@ -229,7 +230,8 @@ static bool rename_to_other(struct output_file *file, const char *from, const ch
         if (rename_to_new(from, file->other_path)) return true;
         if (errno != EEXIST) break;
     }
-    (void)fprintf(stderr, "trilith: %s: %s: %s\n", file->verb, file->other_path, strerror(errno));
+    (void)fprintf(stderr, "trilith: %s: %s: %s\n", file->verb,
+                  utf8_masked_of(file->other_path).text, strerror(errno));
     file->other_path[0] = '\0';
     return false;
 }

@@ -7,49 +7,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "trilith/base/error.h"
-#include "trilith/base/progress.h"
 #include "trilith/base/utf8.h"
 
 static const char *running_verb = "";
 static bool is_output_json;
-
-/* Applies utf8_mask_unprintable() to each line of the text, which has a NUL after `count` bytes. */
-static void mask_lines(char *text, size_t count)
-{
-    for (size_t at = 0; at < count; at++) {
-        size_t end = at + strcspn(text + at, "\n");
-        bool is_newline = text[end] == '\n';
-        text[end] = '\0';
-        utf8_mask_unprintable(text + at);
-        if (end < count) text[end] = is_newline ? '\n' : '?';
-        at = end;
-    }
-}
-
-static ssize_t write_masked(void *cookie, const char *data, size_t count)
-{
-    (void)cookie;
-    char *text = calloc(count + 1, 1);
-    if (text == NULL) return 0;
-    memcpy(text, data, count);
-    size_t clear_bytes = strlen(PROGRESS_CLEAR);
-    size_t kept_bytes = strncmp(text, PROGRESS_CLEAR, clear_bytes) == 0 ? clear_bytes : 0;
-    mask_lines(text + kept_bytes, count - kept_bytes);
-    int written = dprintf(STDERR_FILENO, "%s", text);
-    free(text);
-    return written < 0 ? 0 : written;
-}
-
-void report_mask_stderr(void)
-{
-    FILE *masked = fopencookie(NULL, "w", (cookie_io_functions_t){.write = write_masked});
-    if (masked == NULL) abort();
-    setbuf(masked, NULL);
-    stderr = masked;
-}
 
 void report_begin(const char *verb, bool is_json)
 {
@@ -62,13 +25,44 @@ const char *report_verb(void)
     return running_verb;
 }
 
+bool report_is_json(void)
+{
+    return is_output_json;
+}
+
+/* Returns the length of the part of a message in which a newline can only come from a key or a
+ * name. That part ends before a final %s, and is empty if the format has several lines. */
+[[gnu::format(printf, 1, 0)]] static size_t count_head(const char *format, va_list args)
+{
+    if (strchr(format, '\n') != NULL) return 0;
+    size_t count = strlen(format);
+    if (count >= 2 && strcmp(format + count - 2, "%s") == 0) count -= 2;
+    char *head = strndup(format, count);
+    if (head == NULL) abort();
+
+    va_list copy;
+    va_copy(copy, args);
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wformat-nonliteral" /* The whole format has been checked. */
+    int head_bytes = vsnprintf(NULL, 0, head, copy);
+#pragma GCC diagnostic pop
+    va_end(copy);
+    free(head);
+    return head_bytes > 0 ? (size_t)head_bytes : 0;
+}
+
 /* Prints a message, which names the verb unless `label` is NULL. */
 [[gnu::format(printf, 3, 0)]] static void print(FILE *out, const char *label, const char *format,
                                                 va_list args)
 {
+    size_t head_bytes = count_head(format, args);
     char *message;
     if (vasprintf(&message, format, args) < 0) abort();
-    mask_lines(message, strlen(message)); /* `out` may be standard output */
+    for (size_t i = 0; i < head_bytes; i++) {
+        if (message[i] == '\n') message[i] = '?';
+    }
+    utf8_mask_lines(message, strlen(message)); /* `out` may be standard output */
+
     if (label != NULL) {
         (void)fprintf(out, "trilith: %s: %s%s\n", running_verb, label, message);
     } else {

@@ -1,6 +1,8 @@
 /* report.h - messages that name the running verb.
  *
  * Role:       Each message is one write, because several processes may share the streams.
+ *             Control characters are masked. Newlines pass only in a final %s, which may be a
+ *             list or advice, and in a message whose format has several lines.
  * Thread:     one.
  */
 
@@ -9,15 +11,11 @@
 
 struct tl_fault;
 
-/* Replaces `stderr` with a stream that masks control characters and invalid UTF-8, so that no key,
- * file name or argument in any message can control the terminal. Only newlines pass, and
- * PROGRESS_CLEAR at the beginning of a write. */
-void report_mask_stderr(void);
-
 /* Sets the verb that the messages name; the text is borrowed. `is_json` reserves standard output
  * for JSON. */
 void report_begin(const char *verb, bool is_json);
 const char *report_verb(void);
+bool report_is_json(void);
 
 /* Prints an error on standard error, and returns false. */
 [[gnu::format(printf, 1, 2)]] bool report_error(const char *format, ...);

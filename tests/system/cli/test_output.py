@@ -56,7 +56,7 @@ def test_list_ends_before_a_key_with_a_separator(node, separator):
 
 
 def test_no_message_has_the_control_characters_of_a_user(node, tmp_path):
-    text = b"\x1b]0;title\x07\r\x1b[K\xc2\x9b2J\x9b\x7f\xc3\xa9"
+    text = b"\x1b]0;title\x07\r\x1b[K\xc2\x9b2J\x9b\x7f\xc3\xa9" + "\u202e\u2066".encode()
     commands = [["get", text], ["put", text, "v", "--keep-expiry"], ["incr", "k", "--by", text]]
     commands += [[text], [b"--" + text], ["import", text], ["restore", text], ["inspect", text]]
     commands += [["members", "add", text], ["lock", "k", "--", text], ["export", text + b"/file"]]
@@ -71,6 +71,42 @@ def test_no_message_has_the_control_characters_of_a_user(node, tmp_path):
 
     done = run_trilith([node], "get", "a\ntrilith: \xe9\x1b")
     assert done.stderr.decode().startswith("trilith: a?trilith: \xe9?: "), done
+    for words in (["txn"], ["restore"], ["inspect"], ["sync", "p/"], ["--ca", "status"]):
+        done = run_trilith([node], words[0], "a\nb", *words[1:], cwd=tmp_path)
+        assert b"a?b" in done.stderr, done
+
+
+def test_no_message_of_the_server_has_the_control_characters_of_an_argument(tmp_path):
+    text = "a\nb\x1b[2J\x9b\u202e"
+    check = ["--address", "127.0.0.1:8081", "--check-config"]
+    for words in (
+        [text],
+        ["--" + text],
+        ["--address", text],
+        ["--config", text],
+        [*check, "--secret-file", text],
+        [*check, "--data-dir", "/dev/null/" + text],
+    ):
+        done = subprocess.run([program("trilithd"), *words], cwd=tmp_path, capture_output=True)
+        assert done.returncode != 0 and b"a?b?[2J?????" in done.stderr, done
+
+
+def test_direction_controls_are_masked_for_people_and_kept_for_programs(node, tmp_path):
+    key, value = "order/\u2067key", "pay \u202e01\u061c \u0645\u06cc\u200c\u0631"
+    output(node, "put", key, value)
+    (tmp_path / "\u2067key").write_text(value + "\u200f")
+    for words in (
+        ["get", key],
+        ["scan", "order/"],
+        ["sync", str(tmp_path), "order/", "--dry-run", "--diff"],
+    ):
+        shown = run_trilith([node], "-o", "table", *words).stdout.decode()
+        assert "pay ...01.. \u0645\u06cc\u200c\u0631" in shown, shown
+        assert not {"\u2067", "\u200f"} & set(shown), shown
+
+    assert run_trilith([node], "-o", "raw", "get", key).stdout == value.encode()
+    item = json.loads(output(node, "-o", "json", "scan", "order/"))
+    assert (item["key"], item["value"]) == (key, value)
 
 
 def test_messages_name_the_limits_of_nesting(node):

@@ -788,6 +788,8 @@ def test_the_editor_detects_a_concurrent_write(browser, node):
 
 
 def test_hostile_keys_remain_text(browser, node):
+    script = "return import('./dom.js').then(dom => dom.html('p', {}, arguments[0]).textContent)"
+    assert browser.run(script, "a\u202eb\u200c") == r"a\xe2\x80\xaeb" + "\u200c"
     """Checks that the dashboard shows keys with markup or shell syntax as plain text, and that the
     commands it offers for them preserve every byte."""
     hostile = [
