@@ -11,7 +11,8 @@ over whole cycles of that length. The other sides are measured for --seconds.
 --imitate N imitates tables that are N times as large. It divides the size of Trilith's flushes and
 the length of etcd's cycles by N, so that as few puts share a page as in the larger table.
 
-Without sides: etcd and trilith. Run it as root from the build directory, or with builddir set.
+Without sides: etcd, and trilith without and with --gap-filling. Run it as root from the build
+directory, or with builddir set.
 """
 
 import argparse
@@ -29,6 +30,7 @@ import compare
 from lib import volumes
 from lib.memory import Cgroup
 
+SIDES = ["etcd", "trilith", "trilith,--gap-filling"]
 CYCLE_PUTS = 900_000
 FLUSH_MIB = 256  # the default of --flush-memory
 Figures = dict[str, Any]
@@ -121,7 +123,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("sides", nargs="*", metavar="SIDE", default=["etcd", "trilith"])
+    parser.add_argument("sides", nargs="*", metavar="SIDE", default=SIDES)
     parser.add_argument("--keys", type=int, default=1_500_000, help="the number of keys (1500000)")
     parser.add_argument("--value-bytes", type=int, default=1024, help="the size of values (1024)")
     parser.add_argument("--imitate", type=int, default=1, choices=(1, 2, 4, 8, 16))

@@ -1590,6 +1590,8 @@ paths:
                       log_commit_slow: {type: boolean, description: Whether a log commit has been running for more than half a second}
                       log_commits_slow: {type: integer}
                       saturated: {type: boolean, description: Whether the disk has limited the writes in the last minute}
+                      gap_filling: {type: boolean, description: Whether the node has the option --gap-filling}
+                      gap_filling_advised: {type: boolean, description: Whether a flush since the start would have gained from that option}
                       members:
                         type: array
                         items:
@@ -1609,6 +1611,7 @@ paths:
                       running: {type: boolean}
                       completed: {type: integer, description: Complete scrubs since the node started}
                       age_s: {type: integer, description: 'Seconds since the last complete scrub, or since a start if there was none'}
+                      disk_checked: {type: boolean, description: 'False if the last complete scrub could not compare cached pages with the disk, for lack of direct I/O; absent while completed is 0'}
                   pages_rewritten: {type: integer, description: 'Pages that scrubs found damaged on the disk, and rewrote from memory'}
                   tables_damaged: {type: integer, description: 'Tables found to be damaged since the node started, also by a scrub'}
                   tables_repaired: {type: integer, description: Tables repaired since the node started}

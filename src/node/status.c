@@ -186,6 +186,15 @@ static void describe_aborted_jobs(const struct node *node, struct node_status *s
     }
 }
 
+static void describe_scrub(const struct node *node, struct node_status *out_status)
+{
+    const struct node_scrub *scrub = &node->scrub;
+    out_status->is_scrubbing = scrub->pending != 0 || scrub->is_requested;
+    out_status->was_disk_checked = scrub->was_disk_checked;
+    out_status->scrub_age_s =
+        (scrub->age_at_start_ns + node_monotonic_ns(node) - scrub->ended_ns) / 1000000000;
+}
+
 void node_get_status(const struct node *node, struct node_status *out_status)
 {
     *out_status = (struct node_status){
@@ -202,10 +211,8 @@ void node_get_status(const struct node *node, struct node_status *out_status)
         .tentative_count = node->outbox.entries.count,
         .tentative_bytes = node->outbox.entries.bytes,
         .formats = node_formats(node),
-        .is_scrubbing = node->scrub.pending != 0 || node->scrub.is_requested,
-        .scrub_age_s =
-            (node->scrub.age_at_start_ns + node_monotonic_ns(node) - node->scrub.ended_ns) /
-            1000000000,
+        .fills_gaps = node->options.fills_gaps,
+        .has_advised_gaps = node->flush.has_advised_gaps,
         .defrag = node->snapshots.defrag,
         .clock_ms = node_clock_us(node) / 1000,
         .is_clock_in_doubt = node_clock_is_in_doubt(node),
@@ -217,6 +224,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
         out_status->replacement.paused_until_us = node->placement->paused_until_us;
     }
 
+    describe_scrub(node, out_status);
     describe_aborted_jobs(node, out_status);
 
     const struct node_space space = node_space_measure(node);

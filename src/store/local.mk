@@ -18,6 +18,7 @@ libstore_a_SOURCES += src/store/env/lmdb_sweep.c src/store/env/lmdb_sweep.h src/
     src/store/table/table_sweep.c src/store/table/table_unchecked.c
 libstore_a_SOURCES += include/trilith/store/writeout.h src/store/env/writeout.c
 libstore_a_SOURCES += include/trilith/store/read_depth.h src/store/env/read_depth.c
+libstore_a_SOURCES += src/store/env/direct_io.c src/store/env/direct_io.h
 libstore_a_SOURCES += include/trilith/store/commit_delay.h src/store/log/commit_delay.c
 libstore_a_SOURCES += include/trilith/store/library.h src/store/env/lmdb_library.c \
     src/store/env/lmdb_library.h

@@ -562,6 +562,23 @@ static enum tl_err get_log_level(struct settings *settings, struct options *opti
                            setting->text);
 }
 
+/* Lets --gap-filling and its negation override each other, as two values of one option would. */
+static enum tl_err choose_gap_filling(struct settings *settings, struct options *options)
+{
+    const struct setting *plain = &settings->all[SETTING_GAP_FILLING];
+    const struct setting *negated = &settings->all[SETTING_NO_GAP_FILLING];
+    if (negated->text == NULL || negated->rank < plain->rank || negated->position < plain->position)
+        return TL_OK;
+
+    bool is_tie = negated->rank == plain->rank && negated->position == plain->position;
+    if (is_tie && options->node.fills_gaps == options->refuses_gap_filling) {
+        return settings_refuse(settings, "%s contradicts %s; remove one of the two settings",
+                               negated->source, plain->source);
+    }
+    options->node.fills_gaps = !options->refuses_gap_filling;
+    return TL_OK;
+}
+
 /* ---- security ---- */
 
 /* Accepts an IP address, or a name of letters, digits, dots, hyphens and underscores. */

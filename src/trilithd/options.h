@@ -65,7 +65,8 @@ struct options {
     const char *defaults_variable;
     bool is_log_json;
     enum log_level log_level;
-    bool is_check_only; /* true with --check-config */
+    bool is_check_only;       /* true with --check-config */
+    bool refuses_gap_filling; /* the value of --no-gap-filling; node.fills_gaps has the result */
     struct map_sizes maps;
     struct map_sizes maps_min; /* the sizes down to which machine_fit_maps() may reduce `maps` */
     bool has_reduced_maps;

@@ -58,6 +58,7 @@ enum setting_rank { SETTING_UNSET, SETTING_FILE, SETTING_OTHER, SETTING_VARIABLE
 
 struct setting {
     enum setting_rank rank;
+    int position;     /* the place on the command line, from 1; 0 for the other sources */
     const char *text; /* NULL if unset; borrowed, or equal to `owned` */
     char *owned;      /* the text if it comes from the file; otherwise NULL */
     /* The variable's name (static) if the rank is SETTING_OTHER; otherwise NULL. */

@@ -131,6 +131,7 @@ static error_t on_argp(int key, char *argument, struct argp_state *state)
         size_t id = (size_t)(key - OPTION_KEY_FIRST);
         set_borrowed(settings, id, SETTING_OPTION, argument == NULL ? "yes" : argument, "--",
                      setting_rows[id].name);
+        settings->all[id].position = state->next;
         return 0;
     }
 

@@ -615,6 +615,7 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .flush_bytes = 4 * sim->swarm.small_flush_bytes,
         .small_flush_bytes = sim->swarm.small_flush_bytes,
         .page_cache_bytes = sim->swarm.has_ample_memory ? UINT64_MAX : 0,
+        .fills_gaps = true,
         .log_cache_bytes = sim->swarm.log_cache_bytes,
         .free_bytes_min = sim->swarm.free_bytes_min,
         .limits_divisor = sim->swarm.limits_divisor,

@@ -109,7 +109,7 @@ tests_unit_test_sweep_SOURCES = tests/lib/rows.c tests/lib/tmpdir.c src/trilithd
 tests_unit_test_sweep_CPPFLAGS = $(tests_unit_test_memtable_CPPFLAGS)
 tests_unit_test_sweep_LDADD = $(tests_unit_test_memtable_LDADD) -ldl
 tests_unit_test_sweep_LDFLAGS = -Wl,--wrap=fstatfs -Wl,--wrap=preadv2 -Wl,--wrap=pwrite \
-    -Wl,--wrap=writeout_of
+    -Wl,--wrap=writeout_of -Wl,--wrap=statx -Wl,--wrap=open -Wl,--wrap=pread
 
 check_PROGRAMS += tests/unit/test_snapshot
 tests_unit_test_snapshot_SOURCES = tests/lib/full_table.c tests/lib/lmdb_fault.c \

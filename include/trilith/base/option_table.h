@@ -164,9 +164,11 @@
         "Time between two background checks of all stored data; 0s disables them")                 \
     FLAG(SKIP_START_CHECK, "skip-start-check", STORAGE, node.skips_start_check,                    \
         "Do not read and verify the tables after the start")                                       \
-    FLAG(NO_GAP_FILLING, "no-gap-filling", STORAGE, node.fills_no_gaps,                            \
-        "Never rewrite unchanged pages of a table to save disk writes. Set it if a power cut may " \
-        "garble the sectors that the disk is writing")                                             \
+    FLAG(GAP_FILLING, "gap-filling", STORAGE, node.fills_gaps,                                     \
+        "Under overload, rewrite unchanged pages of a table to save disk writes. Only for cloud "  \
+        "volumes and disks with protection against power loss")                                    \
+    FLAG(NO_GAP_FILLING, "no-gap-filling", STORAGE, refuses_gap_filling,                           \
+        "The negation of --gap-filling", .then = choose_gap_filling)                               \
     TIME(DEFRAG_AFTER, "defrag-after", STORAGE, node.defrag_after_ns, "10m", "0", "365d",          \
         "Rewrite a table once most of its pages have been free for this long; 0 turns this off")   \
     COUNT(IDEMPOTENCY_RECORDS, "idempotency-records", LIMITS, "N", node.idempotency_records,       \

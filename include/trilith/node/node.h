@@ -237,7 +237,7 @@ struct node_options {
     uint64_t replace_after_ns;    /* --replace-after; 0 to replace no member */
     uint64_t remove_after_ns;     /* --remove-after; 0 to remove no member */
     uint64_t defrag_after_ns;     /* --defrag-after; 0 to rewrite tables only on request */
-    bool fills_no_gaps;           /* --no-gap-filling */
+    bool fills_gaps;              /* --gap-filling */
     bool skips_start_check;       /* --skip-start-check */
     /* The highest format version of a new cluster; default FORMATS_NEWEST, less in tests. */
     uint8_t bootstrap_formats;

@@ -172,8 +172,11 @@ struct node_status {
     /* The time for which each reason still demands the long history. */
     uint32_t history_demand_ms[NODE_HISTORY_REASONS_COUNT];
     uint64_t scan_steps_count; /* the keys and events that revision scans have examined */
+    bool fills_gaps;           /* --gap-filling */
+    bool has_advised_gaps; /* true if a sweep since the start would have gained from that option */
     bool is_scrubbing;
-    uint64_t scrub_age_s; /* seconds since the last scrub ended, or since an early start */
+    bool was_disk_checked; /* true if the last complete scrub has read all files from the disk */
+    uint64_t scrub_age_s;  /* seconds since the last scrub ended, or since an early start */
     struct node_defrag_status defrag;
     struct node_aborted_job aborted_jobs[NODE_JOB_KINDS_COUNT];
     uint64_t clock_ms;      /* the Unix time, within a second of the median of the voters' clocks */

@@ -26,7 +26,8 @@ struct file_check_result {
     /* true if a page that differed has since been evicted or reused, so that the check has to be
      * repeated */
     bool is_inconclusive;
-    bool lacks_direct_io; /* true if the file system cannot bypass the page cache */
+    bool
+        lacks_direct_io; /* true if a comparison may have read the page cache instead of the disk */
 };
 
 /* Begins a check of dir/data.mdb. `group` is the group of a table, or UINT32_MAX for the log. */

@@ -128,6 +128,9 @@ struct sweep {
     /* True to join nearby writes by rewriting the pages between them. These pages may hold rows, so
      * another replica must be able to repair the table. */
     bool fills_gaps;
+    /* True if the flush has swept, and the file system allows filling gaps. That needs direct I/O,
+     * because only a read of the disk can find the damage of a failed write. */
+    bool out_allows_gaps;
     struct gap_counts out_gaps;
 };
 

@@ -41,6 +41,8 @@ static void put_disk(json_t *root, const struct http_server *server, const struc
     json_put_bool(disk, "log_commit_slow", node->is_log_commit_slow);
     json_put_u64(disk, "log_commits_slow", metrics->log_commits_slow_count);
     json_put_bool(disk, "saturated", saturation_is_reached(&server->saturation));
+    json_put_bool(disk, "gap_filling", node->fills_gaps);
+    json_put_bool(disk, "gap_filling_advised", node->has_advised_gaps);
 
     json_t *members = json_put_array(disk, "members");
     for (uint32_t i = 0; i < node->members_count && !is_brief; i++) {
@@ -84,6 +86,7 @@ static void put_maintenance(json_t *root, const struct http_server *server,
     json_put_bool(scrub, "running", node->is_scrubbing);
     json_put_u64(scrub, "completed", metrics->scrubs_count);
     json_put_u64(scrub, "age_s", node->scrub_age_s);
+    if (metrics->scrubs_count > 0) json_put_bool(scrub, "disk_checked", node->was_disk_checked);
 
     json_put_u64(root, "pages_rewritten", metrics->pages_rewritten_count);
     json_put_u64(root, "tables_damaged", metrics->tables_damaged_count);

@@ -95,6 +95,7 @@ static void begin_pass(struct node *node)
         scrub->pending |= UINT64_C(1) << node->groups[i]->id;
     }
     scrub->is_log_file_pending = true;
+    scrub->lacks_direct_io = false;
     scrub->is_requested = false;
     scrub->began_ns = node->now_ns;
     uint64_t interval_ns = node->options.scrub_interval_ns;
@@ -107,6 +108,7 @@ static void end_pass(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
     node->metrics.scrubs_count++;
+    scrub->was_disk_checked = !scrub->lacks_direct_io;
     scrub->ended_ns = node->now_ns;
     scrub->age_at_start_ns = 0;
     scrub->is_urgent = scrub->is_requested;
@@ -285,10 +287,12 @@ static void step_table(struct node *node)
 
 void node_scrub_report_disk(struct node *node, const struct node_snapshot_job *job)
 {
-    if (job->disk.lacks_direct_io && job->group == NO_GROUP) {
+    if (job->disk.lacks_direct_io && !node->scrub.lacks_direct_io) {
+        node->scrub.lacks_direct_io = true;
         node_log(node, LOG_LEVEL_WARN, "scrub_reads_cache",
-                 "reason=\"the file system has no O_DIRECT, so cached pages are not read from the "
-                 "disk\"");
+                 "dir=\"%s\" reason=\"the file system does not guarantee direct I/O, so the disk's "
+                 "copy of cached pages is not checked\"",
+                 job->dir);
     }
     if (job->disk.rewritten_count == 0) return;
     node->metrics.pages_rewritten_count += job->disk.rewritten_count;

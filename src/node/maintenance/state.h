@@ -11,6 +11,8 @@ enum scrub_stage { SCRUB_IDLE = 0, SCRUB_LOG_FILE, SCRUB_TABLE, SCRUB_LOG };
 struct node_scrub {
     uint64_t pending; /* the set of groups still to be checked for damage; 0 between passes */
     bool is_log_file_pending; /* true until this pass has checked the log's file */
+    bool lacks_direct_io;     /* true if a check could not read the disk; reset by each pass */
+    bool was_disk_checked;    /* true if the last complete pass has read all files from the disk */
     enum scrub_stage stage;
     raft_group group;   /* the group that is being checked, or was checked last */
     bool was_unchecked; /* true if the group was unchecked when the check of its table began */

@@ -107,6 +107,7 @@ struct node_flush {
     struct flush_sizing sizing;
     struct flush_sweeping sweeping;
     bool sweeps_log;           /* the value of log_op.may_sweep */
+    bool has_advised_gaps;     /* true once a sweep would have gained from --gap-filling */
     uint64_t sweeps_resume_ns; /* the end of the pause after gaps were not in the page cache */
     struct freeze_load load;
     /* The number of groups with many recent writes, at least 1. Their memtables share the memory

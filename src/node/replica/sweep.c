@@ -69,8 +69,21 @@ struct sweep node_group_plan_sweep(struct node_group *group)
         group->flush.kept_bytes = kept_bytes_of(group, space);
     return (struct sweep){
         .kept_bytes = group->flush.kept_bytes,
-        .fills_gaps = !node->options.fills_no_gaps && node_group_has_checked_peer(group),
+        .fills_gaps = node->options.fills_gaps && node_group_has_checked_peer(group),
     };
+}
+
+/* Logs once that the sweep would have filled gaps if the option had allowed it. */
+static void maybe_advise_gaps(struct node_group *group, const struct sweep *sweep)
+{
+    struct node *node = group->node;
+    if (node->options.fills_gaps || node->flush.has_advised_gaps || !sweep->out_allows_gaps ||
+        !node_group_has_checked_peer(group))
+        return;
+    node->flush.has_advised_gaps = true;
+    node_log(node, LOG_LEVEL_INFO, "gap_filling_advised",
+             "reason=\"flushes fall behind; --gap-filling saves disk writes, but is safe only on "
+             "cloud volumes and on disks with protection against power loss\"");
 }
 
 void node_group_record_sweep(struct node_group *group, const struct sweep *sweep)
@@ -82,4 +95,5 @@ void node_group_record_sweep(struct node_group *group, const struct sweep *sweep
     node->metrics.gaps_missed_count += sweep->out_gaps.missed_count;
     if (gaps_are_uncached(sweep->out_gaps))
         node->flush.sweeps_resume_ns = node->now_ns + UNCACHED_PAUSE_NS;
+    maybe_advise_gaps(group, sweep);
 }

@@ -17,6 +17,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include "direct_io.h"
 #include "lmdb_crash.h"
 #include "lmdb_page.h"
 #include "lmdb_walk.h"
@@ -40,6 +41,7 @@ struct file_check {
 
     struct lmdb_file compared; /* the file as it was when the check began */
     size_t compared_bytes;     /* the offset at which the comparison continues */
+    bool has_compared;         /* true if file_check_compare() has been called */
     struct lmdb_pages differing;
     uint64_t differing_count;
 
@@ -181,6 +183,7 @@ static size_t compare_chunk(struct file_check *check, size_t offset, size_t byte
 
 bool file_check_compare(struct file_check *check, uint64_t bytes_max)
 {
+    check->has_compared = true;
     size_t end = check->compared.version.main.pages_count * check->page_bytes;
     for (uint64_t done_bytes = 0; check->compared_bytes < end && check->direct_fd >= 0;) {
         if (done_bytes >= bytes_max) return false;
@@ -380,11 +383,19 @@ static bool needs_rewrite(const struct file_check *check, uint64_t number)
            (number < META_PAGES_COUNT || lmdb_pages_has(check->used, number));
 }
 
+/* Returns whether the comparison may have missed a difference. It runs despite that doubt, because
+ * btrfs, for example, does read uncompressed pages from the disk. */
+static bool lacks_direct_io(const struct file_check *check)
+{
+    if (!check->has_compared || direct_io_is_needless(check->cached_fd)) return false;
+    return check->direct_fd < 0 || !direct_io_reads_disk(check->direct_fd, check->page_bytes);
+}
+
 enum tl_err file_check_rewrite(struct file_check *check, struct file_check_result *out_result,
                                struct tl_fault *out_fault)
 {
     TL_ASSERT(check->stage == WALK_DONE);
-    *out_result = (struct file_check_result){.lacks_direct_io = check->direct_fd < 0};
+    *out_result = (struct file_check_result){.lacks_direct_io = lacks_direct_io(check)};
     if (check->differing_count == 0) return TL_OK;
 
     /* The caller's transaction keeps LMDB from reusing these pages. A page that no longer differs

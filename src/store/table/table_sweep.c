@@ -7,8 +7,13 @@
 #include "table_lmdb.h"
 
 #include <fcntl.h>
+#include <limits.h>
 #include <linux/magic.h>
 #include <sys/vfs.h>
+#include <unistd.h>
+
+#include "../env/direct_io.h"
+#include "trilith/base/file.h"
 
 /* The longest gap that is filled, in per cent of the mean distance of the free pages. The table and
  * the log then use a volume's IOPS and its bandwidth about evenly. */
@@ -24,6 +29,18 @@ static bool writes_in_place(const struct table *table)
     struct statfs status;
     return fstatfs(table->fd, &status) == 0 &&
            (status.f_type == EXT4_SUPER_MAGIC || status.f_type == XFS_SUPER_MAGIC);
+}
+
+/* Returns whether a check could compare the table's cached pages with the disk. */
+static bool has_direct_io(const struct table *table)
+{
+    char path[PATH_MAX];
+    if (!path_join(path, table->dir, "data.mdb")) return false;
+    int fd = open(path, O_RDONLY | O_DIRECT | O_CLOEXEC);
+    if (fd < 0) return false;
+    bool reads_disk = direct_io_reads_disk(fd, table->page_bytes);
+    (void)close(fd); /* The file was only read. */
+    return reads_disk;
 }
 
 static void begin_sweep(struct table *table, uint64_t kept_bytes)
@@ -49,9 +66,10 @@ enum tl_err table_sweep(struct table *table, const struct memtable *memtable, st
     if (state->reader == NULL && sweep->kept_bytes > 0 && writes_in_place(table))
         begin_sweep(table, sweep->kept_bytes);
     if (state->reader == NULL) sweep->kept_bytes = 0;
+    sweep->out_allows_gaps = sweep->kept_bytes > 0 && has_direct_io(table);
 
     /* The process may end before it learns that the write of a gap has failed. */
-    bool fills_gaps = sweep->kept_bytes > 0 && sweep->fills_gaps && table_set_unchecked(table);
+    bool fills_gaps = sweep->out_allows_gaps && sweep->fills_gaps && table_set_unchecked(table);
     table->gap_bytes_max = fills_gaps ? gap_bytes_max(table, sweep->kept_bytes) : 0;
 
     enum tl_err err = table_flush(table, memtable, out_fault);

@@ -202,19 +202,24 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
     uint64_t waiting = cli_groups_with_table(job->status, "damaged");
     bool has_damaged_table = found > 0 || (repairing | waiting) != 0;
     bool is_healthy = !has_failed(job) && !has_damaged_table && logs == 0 && pages == 0;
+    /* An older node does not say whether it has read the disk. */
+    const json_t *scrub = has_failed(job) ? NULL : json_object_get(job->status, "scrub");
+    json_t *disk_checked = json_object_get(scrub, "disk_checked");
 
     if (cli->format == CLI_FORMAT_JSON) {
         (void)json_array_append_new(
             results,
-            json_pack("{s:s, s:b, s:I, s:I, s:I, s:I, s:o, s:o, s:s?}", "address", address, "ok",
-                      is_healthy, "found", (json_int_t)found, "repaired", (json_int_t)repaired,
-                      "logs_damaged", (json_int_t)logs, "pages_rewritten", (json_int_t)pages,
-                      "repairing", cli_group_array(repairing), "without_healthy_peer",
-                      cli_group_array(waiting), "error", has_failed(job) ? job->error : NULL));
+            json_pack("{s:s, s:b, s:O?, s:I, s:I, s:I, s:I, s:o, s:o, s:s?}", "address", address,
+                      "ok", is_healthy, "disk_checked", disk_checked, "found", (json_int_t)found,
+                      "repaired", (json_int_t)repaired, "logs_damaged", (json_int_t)logs,
+                      "pages_rewritten", (json_int_t)pages, "repairing", cli_group_array(repairing),
+                      "without_healthy_peer", cli_group_array(waiting), "error",
+                      has_failed(job) ? job->error : NULL));
     } else if (has_failed(job)) {
         (void)printf("%s: not checked: %s.\n", address, job->error);
     } else if (is_healthy) {
-        (void)printf("%s: no damage.\n", address);
+        (void)printf("%s: %s.\n", address,
+                     json_is_false(disk_checked) ? "intact as far as checked" : "no damage");
     } else if (has_damaged_table) {
         (void)printf("%s: %lld damaged table%s found, %lld repaired, %d being repaired, %d waiting "
                      "without a healthy peer.\n",
@@ -229,6 +234,11 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
     if (cli->format != CLI_FORMAT_JSON && pages > 0) {
         (void)printf("%s: %lld damaged page%s found on the disk, and rewritten from memory.\n",
                      address, pages, pages == 1 ? "" : "s");
+    }
+    if (cli->format != CLI_FORMAT_JSON && json_is_false(disk_checked)) {
+        (void)printf("%s: not checked: the disk's copy of cached pages, because the file system "
+                     "does not guarantee direct I/O.\n",
+                     address);
     }
     return is_healthy;
 }

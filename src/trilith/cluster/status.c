@@ -138,10 +138,16 @@ static void note_health(struct notes *notes, const struct cli_member *member)
     if (fault != NULL) note(notes, "%s %s.\n", member->address, fault);
     char drain[CLI_DRAIN_TEXT_BYTES];
     if (cli_describe_drain(member->entry, drain)) note(notes, "%s\n", drain);
-    if (json_is_true(json_object_get(json_object_get(member->status, "disk"), "saturated"))) {
+    const json_t *disk = json_object_get(member->status, "disk");
+    if (json_is_true(json_object_get(disk, "saturated"))) {
+        const char *gaps = "";
+        if (json_is_true(json_object_get(disk, "gap_filling"))) gaps = " --gap-filling is on.";
+        if (json_is_true(json_object_get(disk, "gap_filling_advised")))
+            gaps = " --gap-filling is off; it would help, if the disk is protected against power "
+                   "loss.";
         note(notes,
-             "%s is limited by its disk, which needs more IOPS or bandwidth for this load.\n",
-             member->address);
+             "%s is limited by its disk, which needs more IOPS or bandwidth for this load.%s\n",
+             member->address, gaps);
     }
 
     bool is_live = json_is_true(json_object_get(member->entry, "live"));

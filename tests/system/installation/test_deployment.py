@@ -24,7 +24,8 @@ yaml = optional_module("yaml")
 pytestmark = pytest.mark.needs("systemd-analyze", "zstd", "py:yaml")
 
 TIMEOUT = 60
-# The package's trilith.conf omits the options that are only for the command line or for tests.
+# The package's trilith.conf omits the options that are only for the command line or for tests, and
+# negations.
 NOT_IN_FILE = {
     "config",
     "check-config",
@@ -33,6 +34,7 @@ NOT_IN_FILE = {
     "version",
     "allow-any-fs",
     "enable-fault-injection",
+    "no-gap-filling",
 }
 
 

@@ -53,7 +53,8 @@ def enter():
 
 
 class Disk:
-    def __init__(self, image, mount, size=IMAGE_BYTES):
+    def __init__(self, image, mount, size=IMAGE_BYTES, options=OPTIONS):
+        self.options = options
         self.image, self.mount_point, self.is_mounted, self.size = image, mount, False, size
         # Locked mappings that keep the intact copy of each damaged file in the page cache.
         self.pinned = {}
@@ -69,7 +70,7 @@ class Disk:
         self.mount()
 
     def mount(self):
-        run("mount", "-t", "ext4", "-o", OPTIONS, self.image, self.mount_point)
+        run("mount", "-t", "ext4", "-o", self.options, self.image, self.mount_point)
         self.is_mounted = True
 
     def cut(self):

@@ -130,6 +130,28 @@ def test_a_scrub_rewrites_damaged_pages_from_the_cache(chance, count):
             assert (status["tables_damaged"], status["logs_damaged"]) == (0, 0), status
 
 
+@pytest.mark.parametrize("mode", ["ordered", "journal"])
+def test_a_scrub_says_whether_it_has_read_the_disk(mode):
+    """With data=journal, ext4 accepts O_DIRECT, but reads the page cache."""
+    is_checked = mode == "ordered"
+    with Cluster(1, start=False) as cluster, contextlib.ExitStack() as stack:
+        [node] = cluster.nodes
+        node.disk = disk.Disk(node.dir + ".img", node.dir, options=f"loop,data={mode}")
+        stack.callback(node.disk.destroy)
+        stack.callback(node.kill)
+        node.start()
+        cluster.wait_ready()
+        status = status_of(node)
+        assert "disk_checked" not in status["scrub"] and status["disk"]["gap_filling"] is False
+
+        text = trilith(0, [node], "scrub")
+        assert ("no damage" in text, "not checked" in text) == (is_checked, not is_checked), text
+        [result] = json.loads(trilith(0, [node], "-o", "json", "scrub"))
+        assert result["disk_checked"] is is_checked
+        if not is_checked:
+            wait_for(lambda: "event=scrub_reads_cache" in node.log_text(), 10, "the warning", node)
+
+
 @pytest.mark.tier(3)
 def test_an_outdated_leaf_is_never_served(chance):
     """Replaces a leaf of the leader's table by its previous version, as after a lost write."""

@@ -1,5 +1,6 @@
-"""Overloads nodes whose flushes are slow, so that they enlarge their memtables and sweep. A sweep
-rewrites committed pages, so these tests also let its writes fail, and cut the power."""
+"""Overloads nodes whose flushes are slow, so that they enlarge their memtables and sweep. With
+--gap-filling a sweep rewrites committed pages, so these tests also let its writes fail, and cut the
+power."""
 
 import contextlib
 import os
@@ -12,7 +13,7 @@ import pytest
 from lib import bench, disk
 from lib.backups import expect
 from lib.cluster import Cluster, wait_for
-from lib.damage import check_rows, put_all, table_dirs, wait_equal
+from lib.damage import check_rows, put_all, status_of, table_dirs, wait_equal
 from lib.lmdb_pages import PAGE_BYTES
 from lib.load import Load
 from lib.server_process import EXIT_DIR, EXIT_STORAGE, KILLED
@@ -32,7 +33,7 @@ class Settings:
 def cluster_on_disks(count, *options):
     """Yields a running cluster, and rows that no load changes. Each node has a shim, and ext4 on a
     disk of its own."""
-    with Cluster(count, [*OPTIONS, *options], start=False) as cluster:
+    with Cluster(count, [*OPTIONS, "--gap-filling", *options], start=False) as cluster:
         with contextlib.ExitStack() as stack:
             for node in cluster.nodes:
                 node.disk = disk.Disk(node.dir + ".img", node.dir, DISK_BYTES)
@@ -205,6 +206,17 @@ def test_a_single_node_sweeps_but_fills_no_gap():
         slow_down_until(
             [node], lambda n: n.metrics()["trilith_sweeping_flushes_total"] >= 3, "sweeps"
         )
+        assert node.metrics()["trilith_sweep_gaps_filled_total"] == 0
+
+
+@pytest.mark.tier(3)
+@pytest.mark.needs("loop")
+def test_a_node_without_gap_filling_says_once_that_it_would_gain():
+    with cluster_on_disks(3, "--no-gap-filling") as (cluster, _), flood(cluster):
+        node = cluster.nodes[0]
+        slow_down_until([node], lambda n: status_of(n)["disk"]["gap_filling_advised"], "the advice")
+        wait_for(lambda: node.log_text().count("event=gap_filling_advised") == 1, 10, "the line")
+        assert status_of(node)["disk"]["gap_filling"] is False
         assert node.metrics()["trilith_sweep_gaps_filled_total"] == 0
 
 

@@ -291,6 +291,7 @@ static void io_log(void *context, enum log_level level, const char *event, const
     cr_assert_not_null(event);
     site->gone_count += strcmp(event, "member_gone") == 0;
     site->back_count += strcmp(event, "member_back") == 0;
+    site->advices_count += strcmp(event, "gap_filling_advised") == 0;
     if (strncmp(event, "space_", 6) == 0 || strstr(event, "refusing_writes") != NULL) {
         size_t at = strlen(site->space_events);
         snprintf(site->space_events + at, sizeof site->space_events - at, "%s ", event);

@@ -102,6 +102,7 @@ struct site {
     char warning[512];        /* the last warning that the node has logged */
     uint32_t gone_count;      /* the number of log lines that report a member as down */
     uint32_t back_count;      /* the number of log lines that report a member as up again */
+    uint32_t advices_count;   /* the number of log lines that advise --gap-filling */
     /* The names of the events that the node has logged about free disk space, separated by
      * spaces. */
     char space_events[256];

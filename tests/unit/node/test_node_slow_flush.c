@@ -150,6 +150,7 @@ static struct sweep flush_with(struct gap_counts gaps)
     (void)put_until_frozen(1);
     struct sweep sweep = site->flush->sweep;
     site->flush->sweep.out_gaps = gaps;
+    site->flush->sweep.out_allows_gaps = sweep.kept_bytes > 0;
     site->holds_flush = false;
     cluster_pass(cluster, CLUSTER_MS);
     return sweep;
@@ -176,14 +177,27 @@ Test(node_slow_flush, flushes_sweep_only_while_they_fall_behind)
     cr_assert_eq(next_sweep().kept_bytes, 0);
 }
 
-Test(node_slow_flush, gaps_are_filled_only_if_a_peer_could_repair_the_table)
+Test(node_slow_flush, by_default_a_sweep_fills_no_gaps_and_advises_the_option_once)
 {
     overload();
+    cr_assert_eq(site->advices_count, 0); /* These flushes have not allowed gaps. */
+    for (uint32_t i = 0; i < 3; i++) {
+        struct sweep sweep = next_sweep();
+        cr_assert(sweep.kept_bytes > 0 && !sweep.fills_gaps);
+        cr_assert_eq(site->advices_count, 1);
+    }
+
+    static struct node_status status;
+    node_get_status(site->node, &status);
+    cr_assert(status.has_advised_gaps && !status.fills_gaps);
+}
+
+Test(node_slow_flush, gaps_are_filled_only_if_a_peer_could_repair_the_table)
+{
+    site->node->options.fills_gaps = true;
+    overload();
     cr_assert(next_sweep().fills_gaps);
-    site->node->options.fills_no_gaps = true;
-    struct sweep sweep = next_sweep();
-    cr_assert(sweep.kept_bytes > 0 && !sweep.fills_gaps);
-    site->node->options.fills_no_gaps = false;
+    cr_assert_eq(site->advices_count, 0);
 
     /* One flush waits for another, and begins when the peers have fallen silent. */
     site->holds_flush = true;

@@ -2,8 +2,11 @@
  * order of the pages depends. */
 
 #include <errno.h>
+#include <fcntl.h>
 #include <linux/magic.h>
+#include <stdarg.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <sys/uio.h>
 #include <sys/vfs.h>
 #include <unistd.h>
@@ -13,6 +16,7 @@
 #include "tests/lib/unit.h"
 #include "tmpdir.h"
 #include "trilith/base/prng.h"
+#include "trilith/store/file_check.h"
 #include "trilith/store/table.h"
 
 #define ROWS_COUNT 12000u
@@ -27,6 +31,9 @@ static raft_index versions[ROWS_COUNT]; /* the index that has last written each 
 /* ---- the imitated file system ---- */
 
 static long file_system = EXT4_SUPER_MAGIC;
+static bool has_direct_io = true;     /* false if O_DIRECT is accepted, but ignored */
+static bool reports_direct_io = true; /* false if statx() does not know STATX_DIOALIGN */
+static int direct_fd = -1;            /* the descriptor that was last opened with O_DIRECT */
 static bool is_cached = true;
 static bool fails_gaps;
 static bool has_read_gap;
@@ -39,6 +46,44 @@ int __wrap_fstatfs(int fd, struct statfs *out_status)
     (void)fd;
     *out_status = (struct statfs){.f_type = file_system};
     return 0;
+}
+
+int __real_statx(int fd, const char *path, int flags, unsigned mask, struct statx *out_status);
+int __wrap_statx(int fd, const char *path, int flags, unsigned mask, struct statx *out_status);
+int __wrap_statx(int fd, const char *path, int flags, unsigned mask, struct statx *out_status)
+{
+    if (mask != STATX_DIOALIGN) return __real_statx(fd, path, flags, mask, out_status);
+    *out_status = (struct statx){};
+    if (reports_direct_io) out_status->stx_mask = mask;
+    if (reports_direct_io && has_direct_io) out_status->stx_dio_offset_align = 512;
+    return 0;
+}
+
+int __real_open(const char *path, int flags, ...);
+int __wrap_open(const char *path, int flags, ...);
+int __wrap_open(const char *path, int flags, ...)
+{
+    va_list args;
+    va_start(args, flags);
+    mode_t mode = (flags & O_CREAT) != 0 ? va_arg(args, mode_t) : 0;
+    va_end(args);
+    int fd = __real_open(path, flags & ~O_DIRECT, mode);
+    if ((flags & O_DIRECT) != 0) {
+        direct_fd = fd;
+    } else if (fd == direct_fd) {
+        direct_fd = -1;
+    }
+    return fd;
+}
+
+ssize_t __real_pread(int fd, void *out_data, size_t bytes, off_t offset);
+ssize_t __wrap_pread(int fd, void *out_data, size_t bytes, off_t offset);
+ssize_t __wrap_pread(int fd, void *out_data, size_t bytes, off_t offset)
+{
+    if (fd != direct_fd || !has_direct_io || offset % 512 == 0)
+        return __real_pread(fd, out_data, bytes, offset);
+    errno = EINVAL;
+    return -1;
 }
 
 ssize_t __wrap_preadv2(int fd, const struct iovec *parts, int count, off_t offset, int flags);
@@ -225,6 +270,39 @@ Test(sweep, an_ended_sweep_gives_its_pages_back)
     uint64_t bytes = table_file_bytes(table);
     cr_assert_eq(run(40, (struct sweep){.fills_gaps = true}), 0);
     cr_assert_eq(table_file_bytes(table), bytes);
+}
+
+/* Compares the table with the disk, and returns whether the check admits that it could not. */
+static bool check_lacks_direct_io(void)
+{
+    struct file_check *check = NULL;
+    struct file_check_result result;
+    struct tl_fault fault;
+    bool is_done;
+    cr_assert_eq(file_check_begin(dir, 1, &check, &fault), TL_OK);
+    cr_assert(file_check_compare(check, UINT64_MAX));
+    cr_assert_eq(file_check_walk(check, UINT32_MAX, UINT64_MAX, &is_done, &fault), TL_OK);
+    cr_assert_eq(file_check_rewrite(check, &result, &fault), TL_OK);
+    file_check_end(check);
+    return result.lacks_direct_io;
+}
+
+Test(sweep, without_direct_io_no_gap_is_filled_and_the_disk_counts_as_unchecked)
+{
+    (void)run(30, full_sweep());
+    for (uint32_t i = 0; i < 4; i++) {
+        reports_direct_io = i < 2;
+        has_direct_io = i % 2 == 0;
+        struct sweep sweep = full_sweep();
+        cr_assert_eq(flush_rows(FLUSH_ROWS_COUNT, &sweep), TL_OK);
+        cr_assert_gt(sweep.kept_bytes, 0);
+        cr_assert_eq(sweep.out_allows_gaps, has_direct_io, "case %u", i);
+        cr_assert_eq(sweep.out_gaps.filled_count > 0, has_direct_io, "case %u", i);
+        cr_assert_eq(check_lacks_direct_io(), !has_direct_io, "case %u", i);
+    }
+
+    file_system = TMPFS_MAGIC;
+    cr_assert_not(check_lacks_direct_io());
 }
 
 Test(sweep, an_older_reader_keeps_its_rows)

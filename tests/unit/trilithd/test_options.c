@@ -824,6 +824,34 @@ Test(options, the_rows_agree_with_the_constants_of_the_code)
     cr_assert_eq(parse_number("log-retain", options.maps.log_bytes / 8 + 1), TL_ERR_INVALID);
 }
 
+Test(options, gap_filling_is_off_unless_the_option_or_its_negation_turns_it_on)
+{
+    static const struct {
+        const char *arguments, *variables;
+        bool fills_gaps;
+    } cases[] = {
+        {A, "", false},
+        {A "--gap-filling", "", true},
+        {A "--no-gap-filling", "", false},
+        {A "--no-gap-filling=false", "", true},
+        {A "--gap-filling --no-gap-filling", "", false},
+        {A "--no-gap-filling --gap-filling", "", true},
+        {A "--gap-filling=yes --no-gap-filling=yes", "", false},
+        {A, "TRILITH_GAP_FILLING=yes", true},
+        {A, "TRILITH_NO_GAP_FILLING=yes", false},
+        {A, "TRILITH_GAP_FILLING=yes TRILITH_NO_GAP_FILLING=no", true},
+        {A "--no-gap-filling", "TRILITH_GAP_FILLING=yes", false},
+        {A "--gap-filling", "TRILITH_NO_GAP_FILLING=yes", true},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        cr_assert_eq(parse_in(cases[i].arguments, cases[i].variables), TL_OK, "%s", message);
+        cr_assert_eq(options.node.fills_gaps, cases[i].fills_gaps, "case %zu", i);
+    }
+
+    cr_assert_eq(parse_in(A, "TRILITH_GAP_FILLING=yes TRILITH_NO_GAP_FILLING=yes"), TL_ERR_INVALID);
+    cr_assert_not_null(strstr(message, "contradicts variable TRILITH_GAP_FILLING"), "%s", message);
+}
+
 Test(options, no_two_rows_have_the_same_field)
 {
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
