@@ -306,6 +306,7 @@ tests_unit_test_command_words_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/tril
 tests_unit_test_command_words_LDADD = libbase.a $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_import_row
 tests_unit_test_import_row_SOURCES = src/trilith/export/import_row.c src/trilith/common/items.c \
+    src/trilith/common/report.c \
     src/trilith/common/output.c tests/unit/trilith/test_import_row.c src/trilith/common/cli.h \
     src/trilith/export/import_row.h src/trilith/export/import_input.c src/trilith/export/import_input.h \
     src/trilith/export/import_format.c src/trilith/export/import_format.h \
