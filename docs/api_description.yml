@@ -434,7 +434,8 @@ paths:
       parameters:
         - {name: prefix, in: query, required: true, allowEmptyValue: true, schema: {type: string, maxLength: 480}}
         - {name: count, in: query, required: true, description: 'The versions of each key, at least 2; 0 removes the rule', schema: {type: integer, minimum: 0, maximum: 100}}
-        - {name: deleted_for, in: query, description: The seconds for which a deleted key keeps its versions, schema: {type: integer, minimum: 1, maximum: 315360000, default: 2592000}}
+        - {name: deleted_for, in: query, description: 'The seconds for which a deleted key keeps its versions. If it is omitted, a rule keeps its period, and a new rule gets 30 days', schema: {type: integer, minimum: 1, maximum: 315360000}}
+        - {name: Trilith-All-Keys, in: header, description: Permits the empty prefix, schema: {type: string, enum: ['true']}}
       responses:
         '200':
           description: Every tablet has the rule; its state shows when the existing keys are recorded
@@ -2060,6 +2061,7 @@ paths:
                         last: {type: integer}
                         commit: {type: integer}
                         applied: {type: integer}
+                        read_only: {type: string, nullable: true, description: As in /v1/status}
                         filled: {type: boolean, description: 'False while this node''s replica is new and lacks part of the data, and while its table is damaged'}
                         voters: {type: array, items: {type: string, nullable: true}}
                         learners: {type: array, items: {type: string, nullable: true}}
@@ -2343,6 +2345,40 @@ paths:
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Error'}
+  /v1/cluster/read-only:
+    post:
+      operationId: setReadOnly
+      tags: [node]
+      summary: Makes every tablet refuse changes of keys and new leases, or accept them again
+      description: Repeat the request after a failure, because it may have reached only some tablets.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [read_only]
+              properties:
+                read_only: {type: boolean}
+                message: {type: string, maxLength: 200, description: 'One line for the clients whose writes are refused; only with true'}
+      responses:
+        '200':
+          description: Every tablet has the state
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [read_only]
+                properties:
+                  read_only: {type: boolean}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
   /v1/cluster/upgrade:
     post:
       operationId: finishUpgrade
@@ -3587,6 +3623,7 @@ components:
             required: [purged]
             properties:
               purged: {type: integer, format: int64, description: The number of values}
+              hidden: {type: boolean, description: Reads and watches get no earlier value from the history either; absent below format 10}
     ShardRetry:
       description: There is no quorum, or the change is still in progress
       headers:
@@ -3996,6 +4033,8 @@ components:
               expires: {type: boolean, description: The version had a TTL or a lease}
               purged: {type: boolean, description: The value is gone}
               adopted: {type: boolean, description: 'The key was found in this state at time_us, and the change happened earlier'}
+              last_revision: {type: integer, format: int64, description: The last of the equal writes that count as this version}
+              repeated: {type: boolean, description: 'The entry is the key''s last write, which has only repeated the next version of the list'}
     Log:
       type: object
       required: [group, first, last, commit, blocks, next]
@@ -4082,7 +4121,7 @@ components:
         op:
           type: string
           enum: [put, delete, append, list_append, incr, txn, mark, load, seal, touch, grant, renew, revoke, tick, delete_range,
-                 compact, prepare, decide, finish, resolve, forget, hold, release, rule, sweep, purge, genesis, configuration]
+                 compact, prepare, decide, finish, resolve, forget, hold, release, rule, sweep, purge, read_only, genesis, configuration]
         ttl: {$ref: '#/components/schemas/Ttl'}
         lease: {$ref: '#/components/schemas/LeaseId'}
         author: {type: string, description: The name of the token that sent the command; absent for anonymous clients and below format 9}
@@ -4396,6 +4435,7 @@ components:
       type: object
       description: Writes that the node has accepted without a quorum
       properties:
+        enabled: {type: boolean, description: Whether the node accepts such writes}
         writes: {type: integer, description: Writes that are waiting to be sent}
         bytes: {type: integer, format: int64}
         committed: {type: integer, format: int64, description: Writes committed since the node started}
@@ -4440,6 +4480,8 @@ components:
         intents: {type: integer, description: Parts of transactions across tablets that hold locks in this tablet}
         intent_age_ms: {type: integer, description: The time for which this replica has had its oldest intent; 0 without intents}
         commit_records: {type: integer, description: Committed transactions across tablets whose other parts may be incomplete}
+        purged_revision: {type: integer, format: int64, description: 'The revision of the last purge that hides values of the history, or 0'}
+        read_only: {type: string, nullable: true, description: 'The message of a read-only group, or null'}
         history_first: {type: integer, description: The oldest revision that this replica can show to a watch; 0 in group 0}
         backfilling: {type: boolean, description: Whether the replica may still get older events of the history from a peer}
         chain_hash: {type: string, description: 'Only for a caller with the right admin, which includes a caller without a token on an open node'}

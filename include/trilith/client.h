@@ -476,6 +476,8 @@ struct trilith_version {
     bool is_purged;      /* true if the value can no longer be read */
     /* True if the key was found in this state at time_us, and the change happened earlier. */
     bool is_adopted;
+    /* True for the key's last write if that has only repeated the next version of the list. */
+    bool is_repeated;
 };
 
 /* The list of the kept versions of one key, which may be deleted by now. */

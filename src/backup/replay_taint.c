@@ -276,6 +276,7 @@ static bool visit_command(struct taint *taint, const struct command *command,
     case COMMAND_RELEASE:
     case COMMAND_MARK:
     case COMMAND_COMPACT:
+    case COMMAND_READ_ONLY:
     case COMMAND_RULE: /* taint_apply() counts all versions as lost */
     case COMMAND_SWEEP:
     case COMMAND_PURGE:

@@ -212,6 +212,7 @@ static struct trilith_version decoder_read_version(struct decoder *decoder, cons
         .has_expiry = json_is_true(json_object_get(object, "expires")),
         .is_purged = json_is_true(json_object_get(object, "purged")),
         .is_adopted = json_is_true(json_object_get(object, "adopted")),
+        .is_repeated = json_is_true(json_object_get(object, "repeated")),
     };
 }
 

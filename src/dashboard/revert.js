@@ -27,6 +27,8 @@ import {
  * @property {boolean} [expires]
  * @property {boolean} [purged]
  * @property {boolean} [adopted]
+ * @property {number} [last_revision] The last write that has only repeated this version.
+ * @property {boolean} [repeated] True if this entry is that write, and no version of its own.
  *
  * @typedef {import("./opened.js").State} State
  */

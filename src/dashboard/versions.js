@@ -177,7 +177,8 @@ function describeListing({versions, failure}) {
 function showList() {
     const versions = listing?.versions ?? [];
     const isPresent = (/** @type {Version} */ version) =>
-        version === versions[0] && version.revision === storedState().revision;
+        version === versions[0] &&
+        (version.last_revision ?? version.revision) === storedState().revision;
     const needsExpiry = (/** @type {Version} */ version) =>
         version.expires && hasValue(version) && !isPresent(version);
     const rows = versions.map(version => versionRow(version, isPresent(version)));
@@ -196,7 +197,9 @@ async function read(own) {
     own.revision = storedState().revision;
     try {
         const {items} = await load(`versions?prefix=${percentEncoded(own.key)}&limit=1`);
-        own.versions = items.length > 0 && keyOf(items[0]) === own.key ? items[0].versions : [];
+        /** @type {Version[]} */
+        const listed = items.length > 0 && keyOf(items[0]) === own.key ? items[0].versions : [];
+        own.versions = listed.filter(({repeated}) => !repeated);
         own.failure = null;
     } catch (error) {
         own.failure = error;

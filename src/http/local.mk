@@ -10,6 +10,7 @@ libhttp_a_SOURCES += \
     src/http/admin/leader.c \
     src/http/admin/log.c \
     src/http/admin/maintenance.c \
+    src/http/admin/read_only.c \
     src/http/admin/members.c \
     src/http/admin/operation.c \
     src/http/admin/restore.c \

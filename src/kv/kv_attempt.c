@@ -22,6 +22,7 @@
 #include <stdlib.h>
 
 #include "trilith/base/alloc.h"
+#include "trilith/kv/kv_effect.h"
 
 /* ---- the index in memory ---- */
 
@@ -271,6 +272,11 @@ static enum tl_err prepare(struct kv_apply *apply, const struct command *command
                                              .format = command->format,
                                              .author = command->author,
                                              .part = step.part});
+
+    /* The rows are locked, so their sizes are known. */
+    const struct kv_outlook outlook = {.rules = &apply->versions->rules, .table = apply->table};
+    apply->attempts->last->effect_bytes = step.part.count + kv_effect_bytes(&outlook, command);
+    apply->attempts->effect_bytes += apply->attempts->last->effect_bytes;
     return TL_OK;
 }
 
@@ -308,6 +314,7 @@ static enum tl_err finish(struct kv_apply *apply, const struct command *command,
 
     lock_set_remove(&apply->attempts->locks, &own);
     apply->attempts->parts_bytes -= intent.part.count;
+    apply->attempts->effect_bytes -= attempt->effect_bytes;
     delete_item(apply, attempt, value);
     apply->tick_deadline_us = apply->first_deadline_us; /* a tick may have skipped these keys */
     return TL_OK;

@@ -26,6 +26,7 @@ struct kv_apply {
     /* True if a request waits for the results, or an idempotency record will store them. */
     bool needs_results;
     uint64_t cost_bytes;       /* the cost of this entry so far; see kv_state.cost_bytes */
+    uint64_t written_bytes;    /* see kv_state.written_bytes */
     struct history *history;   /* kv_state.history; may be NULL */
     struct history *deletions; /* kv_state.deletions; may be NULL */
     struct buf **changed_keys; /* points to kv_state.changed_keys */
@@ -194,6 +195,8 @@ enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
 
 #define SWEEP_DUE_NOW 1u         /* a sweep_due_us that has always passed */
 #define KV_ITEM_WORK_BYTES 4096u /* what a changed item adds to versions_work_bytes */
+/* A sweep or a purge begins no item after this much work in its entry. */
+#define KV_SWEEP_WORK_BYTES_MAX (4u * 1024u * 1024u)
 
 enum tl_err kv_item_read(struct kv_apply *apply, struct versions_key key, struct kv_row *out_old);
 void kv_item_delete(struct kv_apply *apply, struct versions_key key, struct bytes old);
@@ -216,6 +219,7 @@ void kv_sweep_expect(struct kv_apply *apply, const struct version_rule *rule,
 struct kv_index {
     struct bytes key;
     struct bytes row; /* the stored index, or empty; borrowed until kv_table_end() */
+    uint64_t time_us; /* the log time of the newest version, or a later one */
     struct version_index index;
 };
 enum tl_err kv_index_read(struct kv_apply *apply, struct bytes key, struct kv_index *out_index);
@@ -230,10 +234,12 @@ enum tl_err kv_index_append(struct kv_apply *apply, const struct version_rule *r
                             struct kv_index *index, struct version version,
                             const struct kv_row *row);
 
-/* Records a change that this entry has made, if a rule covers the key. `row` is the new row, or
- * NULL after a deletion. */
+/* Records a change that this entry has made to `old`, if a rule covers the key. `row` is the new
+ * row, or NULL after a deletion. */
 enum tl_err kv_versions_record(struct kv_apply *apply, struct bytes key, enum version_change change,
-                               const struct kv_row *row);
+                               const struct kv_row *old, const struct kv_row *row);
+/* Adds the range of a COMMAND_PURGE to the group's purges. */
+enum tl_err kv_purges_add(struct kv_apply *apply, const struct command *command);
 /* Stores an item of a backup. */
 enum tl_err kv_versions_load(struct kv_apply *apply, struct bytes env_key, struct bytes row);
 

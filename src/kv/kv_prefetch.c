@@ -186,6 +186,8 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
             add_visited(prefetch, kv_sweep_start(rules), bytes_make(NULL, 0), command.items_max);
     } else if (command.type == COMMAND_PURGE) {
         uint8_t spaces[2][ENV_KEY_BYTES_MAX];
+        const struct versions_key purges = {.item = VERSIONS_PURGES};
+        prefetch_add_key(prefetch, versions_key_make(purges, spaces[0]));
         const struct versions_key start = {.item = VERSIONS_INDEX, .key = command.key};
         const struct versions_key end = {.item = VERSIONS_INDEX, .key = command.value};
         add_visited(prefetch, versions_key_make(start, spaces[0]),

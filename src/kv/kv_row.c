@@ -121,6 +121,7 @@ enum tl_err kv_row_write(struct kv_apply *apply, const struct command *command,
     kv_row_encode(&header, value, buffer);
     struct bytes row = bytes_make(buffer, row_bytes(&header));
     apply->cost_bytes += row.count;
+    apply->written_bytes += row.count;
     digest_add(&group->rows_digest, row_element(command->key, row));
     if (expiry_is_set(old->header.expiry) || expiry_is_set(header.expiry)) {
         kv_expiry_change(apply, command->key, old->header.expiry, header.expiry);
@@ -133,7 +134,7 @@ enum tl_err kv_row_write(struct kv_apply *apply, const struct command *command,
     result->raw_number = value->raw_number;
     kv_apply_check(apply);
     if (apply->versions->rules.count == 0) return TL_OK;
-    return kv_versions_record(apply, command->key, VERSION_PUT,
+    return kv_versions_record(apply, command->key, VERSION_PUT, old,
                               &(struct kv_row){true, row, header});
 }
 
@@ -160,7 +161,7 @@ enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct
     group->rows_count--;
     group->revision = apply->revision;
     apply->expired_count += is_expired;
-    return kv_versions_record(apply, key, is_expired ? VERSION_EXPIRE : VERSION_DELETE, NULL);
+    return kv_versions_record(apply, key, is_expired ? VERSION_EXPIRE : VERSION_DELETE, old, NULL);
 }
 
 enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
@@ -197,6 +198,7 @@ enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
     uint8_t *row =
         kv_table_put(apply->table, apply->index, env_key, old->row.count, old->row.count);
     memcpy(row, old->row.data, old->row.count);
+    apply->written_bytes += old->row.count;
     row_encode_head(&header, row_content_type(old->row, &old->header), row);
     kv_row_note_change(apply, command->key);
 
@@ -208,7 +210,7 @@ enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
     /* A renewal is no version, or else the renewals of a lock would displace all others. */
     if (expiry_is_set(old->header.expiry)) return TL_OK;
     const struct kv_row touched = {true, bytes_make(row, old->row.count), header};
-    return kv_versions_record(apply, command->key, VERSION_TOUCH, &touched);
+    return kv_versions_record(apply, command->key, VERSION_TOUCH, old, &touched);
 }
 
 enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row, struct bytes *out_value)

@@ -2,7 +2,8 @@
  *
  * A command with an idempotency key is applied in this order: find its record, evict old records if
  * it needs a new one, execute the request, write the record. A request that is served from its
- * record, or is refused because of its sequence or the limit of records, is not executed.
+ * record, or is refused because of its sequence, the limit of records or a read-only group, is not
+ * executed.
  *
  * The new state is built in struct kv_apply and replaces the old one when the entry has succeeded.
  * After an error its rows stay in the table unpublished, because the table is not used again.
@@ -147,6 +148,16 @@ static void compact(struct kv_apply *apply, uint64_t revision, struct kv_result 
     if (result->status == KV_REPLACED) group->compacted_revision = revision;
 }
 
+static void set_read_only(struct kv_apply *apply, const struct command *command,
+                          struct kv_result *result)
+{
+    struct group_state *group = &apply->group;
+    result->status = group->is_read_only ? KV_REPLACED : KV_CREATED;
+    group->is_read_only = command->is_read_only != 0;
+    group->message_bytes = (uint8_t)command->value.count;
+    if (command->value.count > 0) memcpy(group->message, command->value.data, command->value.count);
+}
+
 /* A command that no case below executes must not compile, whatever the compiler's options. */
 #pragma GCC diagnostic error "-Wswitch"
 
@@ -184,6 +195,9 @@ static enum tl_err do_request(struct kv_apply *apply, const struct command *comm
         return TL_OK;
     case COMMAND_TICK:
         return kv_lease_tick(apply, result);
+    case COMMAND_READ_ONLY:
+        set_read_only(apply, command, result);
+        return TL_OK;
 
     case COMMAND_RULE:
         kv_rule_set(apply, command, result);
@@ -206,6 +220,44 @@ static enum tl_err do_request(struct kv_apply *apply, const struct command *comm
         break;
     }
     return refuse_entry(apply, "a log entry's command cannot be executed");
+}
+
+/* ---- a read-only group ---- */
+
+/* Returns whether any branch of a transaction writes. A transaction across tablets is judged only
+ * by its home, which has the record of an earlier copy. */
+static bool txn_may_write(const struct command *command)
+{
+    struct txn *txn = txn_of_command(command);
+    bool may_write = txn_traits(txn).may_write;
+    txn_destroy(txn);
+    if (may_write || command->type != COMMAND_DECIDE) return may_write;
+    const struct attempt_step step = attempt_step_of(command);
+    return (step.verdicts[TXN_THEN].writers | step.verdicts[TXN_ELSE].writers) != 0;
+}
+
+/* Sets the status KV_READ_ONLY if the group is read-only, and the command may change a key or
+ * create a lease. Renewals continue, and so do the ends of leases and TTLs. */
+static enum tl_err check_read_only(struct kv_apply *apply, const struct command *command,
+                                   struct kv_result *result)
+{
+    if (!apply->group.is_read_only || command->is_tentative) return TL_OK;
+    enum command_class class = command_row(command->type)->class;
+    bool is_refused = class == CMD_CLASS_KEY || class == CMD_CLASS_RANGE ||
+                      command->type == COMMAND_GRANT || command->type == COMMAND_LOAD;
+    if (command->type == COMMAND_TXN || command->type == COMMAND_DECIDE)
+        is_refused = txn_may_write(command);
+    if (command->type == COMMAND_TOUCH) {
+        struct kv_row row;
+        enum tl_err err = kv_row_read(apply, command->key, &row);
+        if (err != TL_OK) return err;
+        is_refused = row.exists && !expiry_is_set(row.header.expiry);
+    }
+    if (!is_refused) return TL_OK;
+
+    result->status = KV_READ_ONLY;
+    kv_apply_set_results(apply, buf_copy(group_state_message(&apply->group)), result);
+    return TL_OK;
 }
 
 /* ---- at most once ---- */
@@ -269,6 +321,8 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
         return TL_OK;
     }
 
+    err = check_read_only(apply, command, result);
+    if (err != TL_OK || result->status == KV_READ_ONLY) return err;
     if (!old.exists) err = kv_records_admit(apply, command, result);
     if (err != TL_OK || result->status == KV_TOO_MANY_RECORDS) return err;
 
@@ -289,8 +343,10 @@ static enum tl_err do_command(struct kv_apply *apply, const struct command *comm
     }
 
     apply->has_unblocked = command_has_flag(command->type, CMD_UNBLOCKS);
-    return command->has_idempotency_key ? do_keyed_request(apply, command, result)
-                                        : do_request(apply, command, result);
+    if (command->has_idempotency_key) return do_keyed_request(apply, command, result);
+    enum tl_err err = check_read_only(apply, command, result);
+    return err != TL_OK || result->status == KV_READ_ONLY ? err
+                                                          : do_request(apply, command, result);
 }
 
 static enum tl_err apply_command(struct kv_apply *apply, struct bytes payload,
@@ -390,6 +446,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
               group_state_records_count(&apply.group) + RECORD_EVICT_MAX); /* K3 */
     state->group = apply.group;
     state->cost_bytes = apply.cost_bytes;
+    state->written_bytes = apply.written_bytes;
     state->is_stamped = apply.is_stamped;
     state->expired_count = apply.expired_count;
     state->range_step = apply.range_step;

@@ -14,7 +14,6 @@
 
 #include "trilith/base/alloc.h"
 
-#define WORK_BYTES_MAX (4u * 1024u * 1024u) /* no item is begun after this much work in an entry */
 #define PASS_INTERVAL_US (3600ull * 1000000)
 
 static const uint8_t indexes_head[] = {ENV_KEY_VERSIONS, VERSIONS_INDEX};
@@ -53,7 +52,7 @@ static enum tl_err visit_items(struct kv_apply *apply, struct visit visit, struc
     enum tl_err err = kv_table_walk(apply->table, visit.start, collect_key, &visit);
     uint32_t i = 0;
     for (; err == TL_OK && i < TL_MIN(visit.keys_count, visit.items_max) &&
-           apply->versions_work_bytes < WORK_BYTES_MAX;
+           apply->versions_work_bytes < KV_SWEEP_WORK_BYTES_MAX;
          i++) {
         err = visit.on_item(apply, visit.keys[i], visit.context);
     }
@@ -89,8 +88,8 @@ static enum tl_err adopt(struct kv_apply *apply, struct version_rule *rule, stru
                               .revision = apply->group.revision,
                               .is_adopted = true};
     /* A merge of damaged backups may have a row that is older than its index. */
-    if (row != NULL &&
-        (index->index.count == 0 || row->header.revision >= newest_of(index)->revision)) {
+    if (row != NULL && (index->index.count == 0 ||
+                        row->header.revision >= version_last_revision(newest_of(index)))) {
         version.revision = row->header.revision;
     }
     return kv_index_append(apply, rule, index, version, row);
@@ -113,20 +112,33 @@ static bool settle_times(struct kv_apply *apply, struct version_rule *rule,
                          struct version_index *index)
 {
     bool has_changed = settle_time(apply, &index->first_us);
-    for (uint32_t i = 0; i < index->count; i++)
+    for (uint32_t i = 0; i < index->count; i++) {
         has_changed |= settle_time(apply, &index->versions[i].time_us);
+        has_changed |= settle_time(apply, &index->versions[i].repeat.time_us);
+    }
     if (has_changed) rule->horizon_us = 0;
     return has_changed;
+}
+
+/* Returns whether a deleted key is to be forgotten. That cannot be undone, and the wall clock may
+ * have jumped. So the period must also have passed in log time, which never jumps. */
+static bool is_forgotten(const struct kv_apply *apply, const struct version_rule *rule,
+                         struct kv_index *index)
+{
+    if (version_forgotten_us(rule, newest_of(index)) > apply->group.clock_us) return false;
+    return apply->group.formats < FORMATS_LOG_AGES ||
+           index->time_us + (rule->deleted_for_s * UINT64_C(1'000'000)) <= apply->time_us;
 }
 
 /* Returns how many versions of a key stay. No state before the deletion of a forgotten key can be
  * known, so that raises the horizon. */
 static uint32_t count_kept(struct kv_apply *apply, struct version_rule *rule,
-                           const struct version *newest)
+                           struct kv_index *index)
 {
+    const struct version *newest = newest_of(index);
     if (rule == NULL) return 0;
     if (!version_is_deletion(newest)) return rule->count;
-    if (version_forgotten_us(rule, newest) > apply->group.clock_us) {
+    if (!is_forgotten(apply, rule, index)) {
         kv_sweep_expect(apply, rule, newest);
         return rule->count;
     }
@@ -146,7 +158,7 @@ static enum tl_err sweep_index(struct kv_apply *apply, struct bytes env_key, voi
     struct version_rule *rule = kv_rule_of(apply, key.key);
     bool is_checked = rule != NULL && !rule->is_ready;
     bool has_changed = is_checked && settle_times(apply, rule, &index.index);
-    uint32_t kept_count = count_kept(apply, rule, newest_of(&index));
+    uint32_t kept_count = count_kept(apply, rule, &index);
     has_changed |= index.index.count > kept_count;
     while (err == TL_OK && index.index.count > kept_count)
         err = kv_index_drop_oldest(apply, &index);
@@ -185,7 +197,9 @@ static enum tl_err sweep_row(struct kv_apply *apply, struct bytes env_key, void 
         err = kv_item_read(apply, (struct versions_key){VERSIONS_VALUE, newest->revision, key},
                            &copy);
     }
-    if (err != TL_OK || (copy.exists && copy.header.revision == row.header.revision)) return err;
+    if (err != TL_OK) return err;
+    if (copy.exists && TL_MAX(copy.header.revision, newest->repeat.revision) == row.header.revision)
+        return TL_OK;
 
     struct bytes value;
     err = kv_row_value(apply, &row, &value); /* readers trust the rows in memory */
@@ -321,6 +335,7 @@ enum tl_err kv_purge(struct kv_apply *apply, const struct command *command,
 
     struct bytes next;
     enum tl_err err = visit_items(apply, visit, &next);
+    if (err == TL_OK && apply->group.formats >= FORMATS_PURGES) err = kv_purges_add(apply, command);
     result->status = KV_DELETED;
     if (next.count > 0) result->results = bytes_skip(next, VERSIONS_HEAD_BYTES);
     return err;

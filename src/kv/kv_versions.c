@@ -1,8 +1,8 @@
 /* kv_versions.c - lasting versions: the rules, the group's clock, and the index of each key.
  *
  * Every change of a key that a rule covers appends a version to the key's index, copies the new
- * row, and drops the oldest version if there are too many. kv_sweep.c does the work that no write
- * causes.
+ * row, and drops the oldest version if there are too many. A write that changes nothing is only
+ * noted in the newest version. kv_sweep.c does the work that no write causes.
  *
  * The time of a version is the group's clock, which follows the leaders' wall clocks and does not
  * fall. Log time would not do, because it may be days behind after an idle period.
@@ -31,6 +31,7 @@ static uint8_t *begin_item(struct kv_apply *apply, struct bytes env_key, struct 
 {
     if (old.count > 0) digest_remove(&apply->group.versions_digest, row_element(env_key, old));
     apply->cost_bytes += bytes;
+    apply->written_bytes += bytes;
     apply->versions_work_bytes += KV_ITEM_WORK_BYTES + bytes;
     return kv_table_put(apply->table, apply->index, env_key, bytes, old.count);
 }
@@ -196,6 +197,7 @@ enum tl_err kv_index_read(struct kv_apply *apply, struct bytes key, struct kv_in
     if (err != TL_OK) return err;
     out_index->key = key;
     out_index->row = old.exists ? old.row : bytes_make(NULL, 0);
+    out_index->time_us = old.header.time_us;
     if (!old.exists) {
         memset(index, 0, offsetof(struct version_index, versions));
         return TL_OK;
@@ -216,7 +218,8 @@ void kv_index_write(struct kv_apply *apply, const struct kv_index *index)
     }
     uint8_t space[ENV_KEY_BYTES_MAX];
     struct bytes env_key = versions_key_make(key, space);
-    struct buf *row = version_index_encode(&index->index, env_key, apply->time_us);
+    uint64_t time_us = apply->group.formats >= FORMATS_LOG_AGES ? index->time_us : apply->time_us;
+    struct buf *row = version_index_encode(&index->index, env_key, time_us);
     write_item(apply, env_key, index->row, buf_bytes(row));
     buf_release(row);
 }
@@ -278,7 +281,9 @@ enum tl_err kv_index_append(struct kv_apply *apply, const struct version_rule *r
 {
     struct version_index *list = &index->index;
     TL_ASSERT((row == NULL) == version_is_deletion(&version));
-    uint64_t last_revision = list->count > 0 ? list->versions[list->count - 1].revision : 0;
+    uint64_t last_revision =
+        list->count > 0 ? version_last_revision(&list->versions[list->count - 1]) : 0;
+    index->time_us = apply->time_us;
     version.revision = TL_MAX(version.revision, last_revision);
     version.time_us = apply->group.clock_us;
     if (list->count == 0) {
@@ -303,14 +308,59 @@ enum tl_err kv_index_append(struct kv_apply *apply, const struct version_rule *r
     return err;
 }
 
+/* Returns whether two rows are known from their headers to differ in more than their revisions. A
+ * new deadline is a renewal, and no difference. */
+static bool headers_differ(const struct row_header *old, const struct row_header *new)
+{
+    return old->value_checksum != new->value_checksum || old->expiry.lease != new->expiry.lease ||
+           expiry_is_set(old->expiry) != expiry_is_set(new->expiry);
+}
+
+/* Finds whether a put has only repeated the newest version. It compares with the kept value and not
+ * with the old row, so that a put replaces a value that a salvage has lost. */
+static enum tl_err is_repeat(struct kv_apply *apply, const struct kv_index *index,
+                             const struct kv_row *old, const struct kv_row *row,
+                             bool *out_is_repeat)
+{
+    *out_is_repeat = false;
+    if (index->index.count == 0 || !old->exists || headers_differ(&old->header, &row->header))
+        return TL_OK;
+    const struct version *newest = &index->index.versions[index->index.count - 1];
+    if (version_is_deletion(newest) || version_last_revision(newest) != old->header.revision ||
+        newest->has_expiry != expiry_is_set(row->header.expiry)) {
+        return TL_OK;
+    }
+
+    struct kv_row copy;
+    struct bytes value;
+    enum tl_err err = kv_item_read(
+        apply, (struct versions_key){VERSIONS_VALUE, newest->revision, index->key}, &copy);
+    if (err != TL_OK || !copy.exists) return err;
+    err = kv_row_value(apply, &copy, &value);
+    *out_is_repeat = err == TL_OK && bytes_equal(value, row_value(row->row, &row->header)) &&
+                     bytes_equal(row_content_type(copy.row, &copy.header),
+                                 row_content_type(row->row, &row->header));
+    return err;
+}
+
 enum tl_err kv_versions_record(struct kv_apply *apply, struct bytes key, enum version_change change,
-                               const struct kv_row *row)
+                               const struct kv_row *old, const struct kv_row *row)
 {
     const struct version_rule *rule = kv_rule_of(apply, key);
     if (rule == NULL) return TL_OK;
     struct kv_index index;
+    bool repeats = false;
     enum tl_err err = kv_index_read(apply, key, &index);
+    if (err == TL_OK && change == VERSION_PUT && apply->group.formats >= FORMATS_REPEATS)
+        err = is_repeat(apply, &index, old, row, &repeats);
     if (err != TL_OK) return err;
+
+    if (repeats) {
+        index.index.versions[index.index.count - 1].repeat =
+            (struct version_repeat){row->header.revision, apply->group.clock_us, apply->author};
+        kv_index_write(apply, &index); /* V2 */
+        return TL_OK;
+    }
 
     const struct version version = {
         .revision = row != NULL ? row->header.revision : apply->revision,
@@ -319,6 +369,33 @@ enum tl_err kv_versions_record(struct kv_apply *apply, struct bytes key, enum ve
         .author = apply->author,
     };
     return kv_index_append(apply, rule, &index, version, row); /* V2 */
+}
+
+/* ---- purges ---- */
+
+enum tl_err kv_purges_add(struct kv_apply *apply, const struct command *command)
+{
+    /* Such a group has replaced no value, and must stay empty for a restore. */
+    if (apply->group.revision <= 1) return TL_OK;
+
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = versions_key_make((struct versions_key){.item = VERSIONS_PURGES}, space);
+    struct kv_row old;
+    struct bytes value;
+    struct purges purges = {};
+    enum tl_err err = kv_row_read_at(apply, env_key, &old);
+    if (err == TL_OK && old.exists) err = kv_row_value(apply, &old, &value);
+    if (err != TL_OK) return err;
+    if (old.exists && !purges_decode(value, &purges))
+        return kv_apply_corrupt(apply, "the list of purges failed its check");
+
+    const struct purge purge = {apply->group.revision, command->key, command->value};
+    purges_add(&purges, purge, apply->index);
+    struct buf *row = purges_encode(&purges, apply->time_us);
+    write_item(apply, env_key, old.exists ? old.row : bytes_make(NULL, 0), buf_bytes(row));
+    if (apply->history != NULL) history_set_purges(apply->history, buf_bytes(row));
+    buf_release(row);
+    return TL_OK;
 }
 
 /* ---- the items of a backup ---- */
@@ -334,7 +411,7 @@ static void follow_index(struct kv_apply *apply, struct bytes row)
                     version_index_decode(row_value(row, &header), &index);
     TL_ASSERT(is_valid); /* command_decode() has checked the item */
     for (uint32_t i = 0; i < index.count; i++) {
-        uint64_t time_us = index.versions[i].time_us;
+        uint64_t time_us = TL_MAX(index.versions[i].time_us, index.versions[i].repeat.time_us);
         if (time_us <= apply->stamp_us + KV_CLOCK_TOLERANCE_US)
             apply->group.clock_us = TL_MAX(apply->group.clock_us, time_us);
     }

@@ -41,6 +41,7 @@ libnode_a_SOURCES += \
     src/node/host/archives.c \
     src/node/host/condition.c src/node/host/condition.h \
     src/node/host/core.c \
+    src/node/host/effects.c \
     src/node/host/free_space.c \
     src/node/host/history_demand.c \
     src/node/host/host.c src/node/host/host.h \
@@ -113,6 +114,7 @@ libnode_a_SOURCES += \
     src/node/rules/freeze.c src/node/rules/freeze.h \
     src/node/rules/health.c src/node/rules/health.h \
     src/node/rules/interval_tree.c src/node/rules/interval_tree.h \
+    src/node/rules/steady_clock.c src/node/rules/steady_clock.h \
     src/node/rules/lease_clock.c src/node/rules/lease_clock.h \
     src/node/rules/log_time.c src/node/rules/log_time.h \
     src/node/rules/send_rate.c src/node/rules/send_rate.h \

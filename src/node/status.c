@@ -208,6 +208,8 @@ void node_get_status(const struct node *node, struct node_status *out_status)
         .map_limit_bytes = node->options.table_map_bytes,
         .log_limit_bytes = node->options.log_map_bytes,
         .replayed_count = node->replayed_count,
+        .effect_bytes = node_pending_effect_bytes(node),
+        .has_tentative_writes = node->options.has_tentative_writes,
         .tentative_count = node->outbox.entries.count,
         .tentative_bytes = node->outbox.entries.bytes,
         .formats = node_formats(node),
@@ -331,6 +333,11 @@ void node_get_group_status(const struct node *node, raft_group group,
         .frozen_count = views_frozen_count(found->storage.views),
         .space_lack = node_group_refusal(found, SPACE_NEED_LARGE),
     };
+
+    const struct purges *purges =
+        found->state.history != NULL ? history_purges(found->state.history) : NULL;
+    if (purges != NULL && purges->count > 0)
+        out_status->purged_revision = purges->all[purges->count - 1].revision;
 
     const struct memtable *active = views_active(found->storage.views);
     out_status->memtable_bytes = memtable_bytes(active);

@@ -303,6 +303,7 @@ void node_turn(struct node *node)
 
     if (node->groups_count == 0) node_bootstrap_step(node);
     if (node->groups_count > 0) {
+        node_clocks_step(node);
         node_member_step(node);
         if (node->membership.has_new_peers && !node->is_failed) node_member_set_peers(node);
         if (!node->is_failed) turn_groups(node);

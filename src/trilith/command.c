@@ -11,6 +11,7 @@
 #include "catalog/file_name.h"
 #include "common/timestamp.h"
 #include "source/source.h"
+#include "trilith/base/utf8.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/duration.h"
 #include "trilith/base/hints.h"
@@ -125,7 +126,8 @@ static bool set_verb(struct cli_command *command, const char *word)
     if (command->verb != NULL) return true;
     command->hint = hint_find("trilith", word);
     const char *meant = command->hint == NULL ? verb_suggest(word) : NULL;
-    if (meant == NULL) return command_refuse(command, "unknown verb \"%.60s\"", word);
+    if (meant == NULL)
+        return command_refuse(command, "unknown verb \"%.60s\"", utf8_masked_of(word).text);
     return command_refuse(command, "unknown verb \"%s\"; did you mean \"%s\"?", word, meant);
 }
 
@@ -544,6 +546,10 @@ static const char *check_versions(const struct verb *verb, const struct cli *cli
 {
     const struct cli_options *options = cli->options;
     if (verb->run == cli_versions_keep) {
+        if (options->is_all && cli->args_count > 1) return "PREFIX and --all exclude each other";
+        if (!options->is_all && cli->args_count == 1) return "a prefix or --all is missing";
+        if (!options->is_all && cli->args[1][0] == '\0')
+            return "the prefix is empty; --all selects all keys";
         if (!options->versions.has_count) return "--count N is missing";
         bool is_removal = options->versions.count == 0;
         return is_removal && options->versions.deleted_for_s != 0

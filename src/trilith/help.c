@@ -87,6 +87,7 @@ static const struct {
      "read the state of this revision, from the archive or with --versions; not with shards", NULL},
     {"versions", OPTION_COUNT,
      "keep N versions of each key, from 2 to 100; 0 removes the rule and its versions", "N"},
+    {"versions", OPTION_ALL, "set or remove the rule for all keys, instead of a prefix", NULL},
     {"versions", OPTION_LIMIT, "list the newest N changes (100)", NULL},
     {"versions", OPTION_YES, "do not ask for confirmation; rollback needs this without a terminal",
      NULL},

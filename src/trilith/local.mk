@@ -28,7 +28,7 @@ libcli_a_SOURCES += src/trilith/keys/kv.c src/trilith/keys/lease.c src/trilith/k
     src/trilith/keys/watch.c src/trilith/keys/revision.c src/trilith/keys/revision.h
 libcli_a_SOURCES += src/trilith/cluster/can_stop.c src/trilith/cluster/cluster.c src/trilith/cluster/cluster.h \
     src/trilith/cluster/events.c src/trilith/cluster/leader.c src/trilith/cluster/wait.c \
-    src/trilith/cluster/wait.h src/trilith/cluster/members.c src/trilith/cluster/reshard.c \
+    src/trilith/cluster/wait.h src/trilith/cluster/members.c src/trilith/cluster/read_only.c src/trilith/cluster/reshard.c \
     src/trilith/cluster/shards.c src/trilith/cluster/status.c src/trilith/cluster/status_security.c \
     src/trilith/cluster/summary.c src/trilith/cluster/survey.c
 libcli_a_SOURCES += src/trilith/admin/bench.c src/trilith/admin/fault.c src/trilith/admin/init.c \

@@ -183,6 +183,8 @@
         "show the leader, keys and requests of each tablet")                                       \
     VALUE(ZONE, "zone", "NAME", options.members.zone, value->text,                                 \
         "check all nodes of this zone instead of one node")                                        \
+    VALUE(MESSAGE, "message", "TEXT", options.message, value->text,                                \
+        "tell the clients why their writes are refused, in one line of at most 200 bytes")         \
     OWN(FOR, "for", "TIME", set_pause, "the length of the pause, at most 30d; 0 ends a pause")
 /* clang-format on */
 

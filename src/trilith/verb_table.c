@@ -147,10 +147,11 @@ const struct verb verbs[] = {
      "--revision, or a position to --at, to read that state",
      cli_history, 0, 1, .options = OPTIONS_RANGE, .summary = "list the versions of a key",
      .examples = "history color"},
-    {"versions", "keep", "PREFIX",
+    {"versions", "keep", "[PREFIX]",
      "keep the last --count versions of each key with this prefix, with their times and authors",
-     cli_versions_keep, 2, 2,
-     .options = BIT(OPTION_COUNT) | BIT(OPTION_DELETED_FOR) | BIT(OPTION_NO_WAIT) | BIT(OPTION_YES),
+     cli_versions_keep, 1, 2,
+     .options = BIT(OPTION_ALL) | BIT(OPTION_COUNT) | BIT(OPTION_DELETED_FOR) |
+                BIT(OPTION_NO_WAIT) | BIT(OPTION_YES),
      .timeout_ms = LONG_TIMEOUT_MS, .summary = "see who changed a key, and put it back",
      .notes = versions_notes, .examples = "versions keep cfg/ --count 20"},
     {"versions", "list", "[PREFIX]", "list the rules, their states, and the size of their versions",
@@ -337,6 +338,13 @@ const struct verb verbs[] = {
      "make the node at ADDRESS the leader; without ADDRESS, choose the most suitable voter",
      cli_leader, 1, 2, .options = BIT(OPTION_DRY_RUN) | BIT(OPTION_GROUP),
      .examples = "leader transfer 10.0.0.2:8081"},
+    {"read-only", "on", "",
+     "refuse all changes of keys and new leases, for example during a move; reads, watches, "
+     "backups, renewals and expiry continue",
+     cli_read_only, 1, 1, .options = BIT(OPTION_MESSAGE),
+     .examples = "read-only on --message 'moving to db4 until 14:00'"},
+    {"read-only", "off", "", "accept writes again", cli_read_only, 1, 1,
+     .examples = "read-only off"},
     {"upgrade", "finish", "",
      "enable the new formats once all members are upgraded; older versions cannot be "
      "started afterwards",

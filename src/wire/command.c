@@ -165,6 +165,7 @@ static bool format_is_valid(const struct command *command)
 {
     bool has_extent = command->format != 0 && command->type == COMMAND_DELETE_RANGE;
     if (command->extent > (has_extent ? DELETION_WHOLE : DELETION_STEP)) return false;
+    if (command->is_tentative && command->format < FORMATS_READ_ONLY) return false;
     if (command->format == 0) return command->author.count == 0 && command->clock_us == 0;
     return command->format >= FORMATS_AUTHORS && command->format <= FORMATS_NEWEST &&
            command->author.count <= AUTHOR_BYTES_MAX && command->clock_us <= COMMAND_CLOCK_US_MAX;
@@ -257,13 +258,16 @@ static bool body_is_valid(const struct command *command)
     case COMMAND_LOAD:
         return load_check_items(command->value, &traits) == NULL &&
                traits.is_timed == command->is_timed && traits.has_records == command->has_records &&
-               (!traits.has_versions || command->format != 0);
+               traits.format <= command->format;
     case COMMAND_SEAL:
         return seal_decode(command->value, &seal) == TL_OK;
     case COMMAND_RULE:
         return rule_of_command(command, &rule);
     case COMMAND_SWEEP:
         return command->items_max <= SWEEP_ITEMS_MAX;
+    case COMMAND_READ_ONLY:
+        return command->is_read_only <= 1 &&
+               command->value.count <= command->is_read_only * READ_ONLY_MESSAGE_BYTES_MAX;
     default:
         return true;
     }
@@ -343,7 +347,7 @@ struct buf *command_encode(const struct command *command)
     write_u8(entry, command->format);
     write_u8(entry, (uint8_t)command->author.count);
     write_u8(entry, (uint8_t)command->extent);
-    write_u8(entry, 0);
+    write_u8(entry, command->is_tentative);
     write_u64(entry, command->condition_revision);
     write_u64(entry, command->raw_operand);
     write_u64(entry, command->origin);
@@ -429,15 +433,16 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.format = read_u8(&reader);
     uint8_t author_bytes = read_u8(&reader);
     command.extent = (enum deletion_extent)read_u8(&reader);
-    uint8_t zero = read_u8(&reader);
+    uint8_t tentative = read_u8(&reader);
     command.condition_revision = read_u64(&reader);
     command.raw_operand = read_u64(&reader);
     command.origin = read_u64(&reader);
     command.causal_token_us = read_u64(&reader);
-    if (reader.failed || format != COMMAND_FORMAT || zero != 0) {
+    if (reader.failed || format != COMMAND_FORMAT || tentative > 1) {
         return TL_ERR_INVALID;
     }
 
+    command.is_tentative = tentative == 1;
     command.value_is_json = (flags & FLAG_VALUE_IS_JSON) != 0;
     command.has_idempotency_key = (flags & FLAG_KEYED) != 0;
     command.is_timed = (flags & FLAG_TIMED) != 0;
@@ -551,6 +556,7 @@ bool kv_result_is_valid(const struct kv_result *result)
     struct vote votes[TXN_BRANCHES_COUNT];
     if (result->status == KV_PREPARED) return votes_decode(result->results, votes);
     if (result->status == KV_CREATED && result->results.count == CHECKPOINT_BYTES) return true;
+    if (result->status == KV_READ_ONLY) return result->results.count <= READ_ONLY_MESSAGE_BYTES_MAX;
     if (result->status == KV_REPLACED) return fits_renew_list(result->results);
     return result->results.count <= (result->status == KV_DELETED ? KEY_BYTES_MAX : 0);
 }

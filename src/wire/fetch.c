@@ -286,7 +286,7 @@ struct buf *fetch_reply_encode(const struct fetch_reply *reply)
                          (result->has_record ? REPLY_FLAG_RECORD : 0) |
                          (result->has_events ? REPLY_FLAG_EVENTS : 0) |
                          (result->has_lease ? REPLY_FLAG_LEASE : 0));
-    write_u64(frame, result->applied);
+    write_u64(frame, reply->err == TL_ERR_COMPACTED ? reply->purge_index : result->applied);
     write_u64(frame, result->revision);
     write_u64(frame, result->time_us);
     write_u64(frame, result->rows_count);
@@ -333,7 +333,7 @@ enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_rep
     result->has_events = flags == REPLY_FLAG_EVENTS;
     result->has_lease = flags == REPLY_FLAG_LEASE;
 
-    result->applied = read_u64(&reader);
+    *(reply.err == TL_ERR_COMPACTED ? &reply.purge_index : &result->applied) = read_u64(&reader);
     result->revision = read_u64(&reader);
     result->time_us = read_u64(&reader);
     result->rows_count = read_u64(&reader);

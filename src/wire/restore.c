@@ -2,6 +2,7 @@
 
 #include "trilith/wire/restore.h"
 
+#include "trilith/wire/formats.h"
 #include "trilith/wire/versions.h"
 
 /* A retry gets the result in the record, so the record must be one that a write can leave. */
@@ -31,8 +32,10 @@ static const char *check_item(struct bytes env_key, struct bytes row, struct loa
     }
 
     if (env_key.data[0] == ENV_KEY_VERSIONS) {
-        traits->has_versions = true;
-        return versions_item_is_valid(env_key, row) ? NULL : "an item of versions is invalid";
+        uint8_t format = versions_item_format(env_key, row);
+        traits->format = TL_MAX(traits->format, format);
+        if (format == FORMATS_NONE) return "an item of versions is invalid";
+        return env_key.data[1] == VERSIONS_PURGES ? "the purges of a group are not restored" : NULL;
     }
 
     if (env_key.data[0] != ENV_KEY_ROW) return "an item is not a row, a lease or a record";

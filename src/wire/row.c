@@ -68,8 +68,8 @@ static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the i
 #define STATE_AT_FORMATS 112u
 #define STATE_AT_ZERO_113 113u
 #define STATE_AT_CHECKSUM 120u
-/* The rest of a group state consists of the extension fields below and the configuration. The
- * state of a new table, which has FORMATS_NONE, lacks the extension. */
+/* The rest of a group state consists of the extension fields below, the message and the
+ * configuration. The state of a new table, which has FORMATS_NONE, lacks the extension. */
 #define STATE_AT_REST 128u
 #define STATE_AT_LEASE_TIME 128u
 #define STATE_AT_DEADLINES_COUNT 136u
@@ -85,9 +85,12 @@ static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the i
 #define STATE_AT_VERSIONS_DIGEST 216u
 #define STATE_AT_CLOCK 232u
 #define STATE_AT_SWEEP_DUE 240u
-#define STATE_AT_ZERO_248 248u
+#define STATE_AT_READ_ONLY 248u
+#define STATE_AT_MESSAGE_BYTES 249u
+#define STATE_AT_ZERO_250 250u
 #define STATE_EXTENSION_BYTES 128u
-static_assert(STATE_AT_REST + STATE_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
+static_assert(STATE_AT_REST + STATE_EXTENSION_BYTES + READ_ONLY_MESSAGE_BYTES_MAX +
+                      GROUP_STATE_CONF_BYTES_MAX <=
                   GROUP_STATE_BYTES_MAX,
               "state and configuration fit");
 
@@ -390,7 +393,7 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
     TL_ASSERT(conf.count <= GROUP_STATE_CONF_BYTES_MAX);
     TL_ASSERT(group_state_records_are_valid(state));
 
-    size_t extension_bytes = extension_bytes_of(state->formats);
+    size_t extension_bytes = extension_bytes_of(state->formats) + state->message_bytes;
     struct bytes rest = bytes_make(out_bytes + STATE_AT_REST, extension_bytes + conf.count);
     memset(out_bytes, 0, STATE_AT_REST + extension_bytes);
     out_bytes[STATE_AT_FORMAT] = GROUP_STATE_FORMAT;
@@ -422,6 +425,10 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
         hash_put(out_bytes + STATE_AT_VERSIONS_DIGEST, state->versions_digest);
         put_u64(out_bytes + STATE_AT_CLOCK, state->clock_us);
         put_u64(out_bytes + STATE_AT_SWEEP_DUE, state->sweep_due_us);
+        out_bytes[STATE_AT_READ_ONLY] = state->is_read_only;
+        out_bytes[STATE_AT_MESSAGE_BYTES] = state->message_bytes;
+        memcpy(out_bytes + STATE_AT_REST + STATE_EXTENSION_BYTES, state->message,
+               state->message_bytes);
     }
 
     if (conf.count > 0) {
@@ -436,17 +443,28 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
 static enum tl_err decode_rest(struct bytes source, struct group_state *state,
                                struct bytes *out_conf)
 {
-    size_t conf_at = STATE_AT_REST + extension_bytes_of(state->formats);
-    if (source.count < conf_at || source.count - conf_at > GROUP_STATE_CONF_BYTES_MAX) {
+    const uint8_t *at = source.data;
+    size_t message_at = STATE_AT_REST + extension_bytes_of(state->formats);
+    if (source.count < message_at) return TL_ERR_CORRUPT;
+    if (message_at > STATE_AT_REST) {
+        size_t zero_at = state->formats < FORMATS_AUTHORS     ? STATE_AT_VERSIONS_DIGEST
+                         : state->formats < FORMATS_READ_ONLY ? STATE_AT_READ_ONLY
+                                                              : STATE_AT_ZERO_250;
+        if (!is_zero(at + zero_at, message_at - zero_at) || at[STATE_AT_READ_ONLY] > 1)
+            return TL_ERR_NEWER_FORMAT;
+        state->is_read_only = at[STATE_AT_READ_ONLY] == 1;
+        state->message_bytes = at[STATE_AT_MESSAGE_BYTES];
+    }
+
+    size_t conf_at = message_at + state->message_bytes;
+    if (state->message_bytes > READ_ONLY_MESSAGE_BYTES_MAX || source.count < conf_at ||
+        source.count - conf_at > GROUP_STATE_CONF_BYTES_MAX) {
         return TL_ERR_CORRUPT;
     }
     *out_conf = bytes_skip(source, conf_at);
     if (conf_at == STATE_AT_REST) return TL_OK;
 
-    const uint8_t *at = source.data;
-    size_t zero_at =
-        state->formats < FORMATS_AUTHORS ? STATE_AT_VERSIONS_DIGEST : STATE_AT_ZERO_248;
-    if (!is_zero(at + zero_at, conf_at - zero_at)) return TL_ERR_NEWER_FORMAT;
+    memcpy(state->message, at + message_at, state->message_bytes);
     state->compacted_revision = get_u64(at + STATE_AT_COMPACTED);
     state->record_holes_count = get_u64(at + STATE_AT_RECORD_HOLES_COUNT);
     state->sessions_count = get_u64(at + STATE_AT_SESSIONS_COUNT);

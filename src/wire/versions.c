@@ -7,9 +7,13 @@
 #define VERSION_HAS_EXPIRY 1u
 #define VERSION_IS_PURGED 2u
 #define VERSION_IS_ADOPTED 4u
-#define VERSION_FLAGS_ALL 7u
+#define VERSION_IS_REPEATED 8u
+#define VERSION_FLAGS_ALL 15u
+#define REPEAT_HEAD_BYTES 17u
 #define RULES_HEAD_BYTES 14u
 #define RULE_HEAD_BYTES 26u
+#define PURGES_HEAD_BYTES 9u
+#define PURGE_HEAD_BYTES 16u
 
 static_assert(VERSIONS_HEAD_BYTES + sizeof(uint64_t) + KEY_BYTES_MAX <= ENV_KEY_BYTES_MAX,
               "every key can have versions");
@@ -23,7 +27,7 @@ struct bytes versions_key_make(struct versions_key key, uint8_t space[ENV_KEY_BY
     size_t count = VERSIONS_HEAD_BYTES;
     space[0] = ENV_KEY_VERSIONS;
     space[1] = (uint8_t)key.item;
-    if (key.item == VERSIONS_RULES) return bytes_make(space, count);
+    if (key.item == VERSIONS_RULES || key.item == VERSIONS_PURGES) return bytes_make(space, count);
 
     if (key.item == VERSIONS_VALUE) {
         put_u64_be(space + count, key.revision);
@@ -38,7 +42,8 @@ bool versions_key_parse(struct bytes env_key, struct versions_key *out_key)
     struct reader reader = reader_make(env_key);
     if (read_u8(&reader) != ENV_KEY_VERSIONS) return false;
     *out_key = (struct versions_key){.item = (enum versions_item)read_u8(&reader)};
-    if (out_key->item == VERSIONS_RULES) return reader_is_done(&reader);
+    if (out_key->item == VERSIONS_RULES || out_key->item == VERSIONS_PURGES)
+        return reader_is_done(&reader);
 
     if (out_key->item == VERSIONS_VALUE) {
         struct bytes revision = read_bytes(&reader, sizeof out_key->revision);
@@ -53,21 +58,34 @@ bool versions_key_parse(struct bytes env_key, struct versions_key *out_key)
 
 /* ---- rows ---- */
 
-bool versions_item_is_valid(struct bytes env_key, struct bytes row)
+static uint8_t index_format(struct bytes value)
+{
+    struct version_index index;
+    if (!version_index_decode(value, &index)) return FORMATS_NONE;
+    for (uint32_t i = 0; i < index.count; i++) {
+        if (index.versions[i].repeat.revision != 0) return FORMATS_REPEATS;
+    }
+    return FORMATS_AUTHORS;
+}
+
+uint8_t versions_item_format(struct bytes env_key, struct bytes row)
 {
     struct versions_key key;
     struct row_header header;
     if (!versions_key_parse(env_key, &key) || !env_key_is_valid(env_key, row) ||
         row_decode(row, true, &header) != TL_OK || !row_value_is_valid(row, &header) ||
         expiry_is_set(header.expiry) || header.revision == 0) {
-        return false;
+        return FORMATS_NONE;
     }
 
-    struct version_index index;
+    struct purges purges;
     struct version_rules rules;
     struct bytes value = row_value(row, &header);
-    if (key.item == VERSIONS_INDEX) return version_index_decode(value, &index);
-    return key.item == VERSIONS_VALUE || version_rules_decode(value, &rules);
+    if (key.item == VERSIONS_INDEX) return index_format(value);
+    if (key.item == VERSIONS_PURGES)
+        return purges_decode(value, &purges) ? FORMATS_PURGES : FORMATS_NONE;
+    return key.item == VERSIONS_VALUE || version_rules_decode(value, &rules) ? FORMATS_AUTHORS
+                                                                             : FORMATS_NONE;
 }
 
 /* Returns a new row, to which the caller appends exactly value_bytes. */
@@ -103,6 +121,16 @@ bool version_index_has_value(const struct version_index *index, uint64_t revisio
     return false;
 }
 
+const struct version *version_index_find_repeated(const struct version_index *index,
+                                                  uint64_t revision)
+{
+    for (uint32_t i = 0; i < index->count; i++) {
+        const struct version *version = &index->versions[i];
+        if (version->revision < revision && revision <= version->repeat.revision) return version;
+    }
+    return NULL;
+}
+
 static void write_author(struct buf *row, struct bytes author)
 {
     TL_ASSERT(author.count <= AUTHOR_BYTES_MAX);
@@ -123,8 +151,11 @@ struct buf *version_index_encode(const struct version_index *index, struct bytes
     TL_ASSERT(index->count >= 1 && index->count <= VERSIONS_COUNT_MAX);
     const struct version *end = index->versions + index->count;
     size_t bytes = INDEX_HEAD_BYTES + index->purged_by.count;
-    for (const struct version *version = index->versions; version < end; version++)
+    for (const struct version *version = index->versions; version < end; version++) {
         bytes += VERSION_HEAD_BYTES + version->author.count;
+        if (version->repeat.revision != 0)
+            bytes += REPEAT_HEAD_BYTES + version->repeat.author.count;
+    }
 
     struct buf *row = begin_row(bytes);
     write_u64(row, index->first_us);
@@ -140,10 +171,26 @@ struct buf *version_index_encode(const struct version_index *index, struct bytes
         write_u8(row, (uint8_t)version->change);
         write_u8(row, (uint8_t)((version->has_expiry ? VERSION_HAS_EXPIRY : 0) |
                                 (version->is_purged ? VERSION_IS_PURGED : 0) |
-                                (version->is_adopted ? VERSION_IS_ADOPTED : 0)));
+                                (version->is_adopted ? VERSION_IS_ADOPTED : 0) |
+                                (version->repeat.revision != 0 ? VERSION_IS_REPEATED : 0)));
         write_author(row, version->author);
+        if (version->repeat.revision == 0) continue;
+        write_u64(row, version->repeat.revision);
+        write_u64(row, version->repeat.time_us);
+        write_author(row, version->repeat.author);
     }
     return end_row(row, env_key, time_us);
+}
+
+static void read_repeat(struct reader *reader, struct version *version)
+{
+    version->repeat.revision = read_u64(reader);
+    version->repeat.time_us = read_u64(reader);
+    version->repeat.author = read_author(reader);
+    if (version_is_deletion(version) || version->repeat.revision <= version->revision ||
+        version->repeat.time_us > COMMAND_CLOCK_US_MAX) {
+        reader->failed = true;
+    }
 }
 
 static void read_version(struct reader *reader, struct version *out_version)
@@ -161,6 +208,7 @@ static void read_version(struct reader *reader, struct version *out_version)
                                     .is_purged = (flags & VERSION_IS_PURGED) != 0,
                                     .is_adopted = (flags & VERSION_IS_ADOPTED) != 0,
                                     .author = read_author(reader)};
+    if ((flags & VERSION_IS_REPEATED) != 0) read_repeat(reader, out_version);
     if (change < VERSION_PUT || change > VERSION_TOUCH || flags > VERSION_FLAGS_ALL ||
         out_version->time_us > COMMAND_CLOCK_US_MAX) {
         reader->failed = true;
@@ -180,7 +228,8 @@ bool version_index_decode(struct bytes value, struct version_index *out_index)
     struct version *versions = out_index->versions;
     for (uint32_t i = 0; i < out_index->count; i++) {
         read_version(&reader, &versions[i]);
-        if (reader.failed || (i > 0 && versions[i].revision < versions[i - 1].revision))
+        if (reader.failed ||
+            (i > 0 && versions[i].revision < version_last_revision(&versions[i - 1])))
             return false;
     }
     return reader_is_done(&reader);
@@ -333,4 +382,82 @@ bool rule_of_command(const struct command *command, struct version_rule *out_rul
     *out_rule = (struct version_rule){.prefix = command->key, .count = read_u32(&reader)};
     out_rule->deleted_for_s = read_u32(&reader);
     return reader_is_done(&reader) && rule_is_valid(out_rule);
+}
+
+/* ---- purges ---- */
+
+/* Returns whether the range of `purge` reaches as far as one with this end. */
+static bool purge_reaches(const struct purge *purge, struct bytes end)
+{
+    return purge->end.count == 0 || (end.count > 0 && bytes_compare(end, purge->end) <= 0);
+}
+
+void purges_add(struct purges *purges, struct purge purge, raft_index index)
+{
+    struct purge *all = purges->all;
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < purges->count; i++) {
+        if (bytes_compare(all[i].start, purge.start) < 0 || !purge_reaches(&purge, all[i].end))
+            all[count++] = all[i];
+    }
+
+    if (count == PURGES_MAX) {
+        if (bytes_compare(all[0].start, all[1].start) < 0) all[1].start = all[0].start;
+        if (purge_reaches(&all[0], all[1].end)) all[1].end = all[0].end;
+        memmove(all, all + 1, --count * sizeof *all);
+    }
+    all[count] = purge;
+    purges->count = count + 1;
+    purges->index = index;
+}
+
+uint64_t purges_find(const struct purges *purges, struct bytes key, uint64_t revision)
+{
+    for (uint32_t i = purges->count; i-- > 0 && purges->all[i].revision >= revision;) {
+        const struct purge *purge = &purges->all[i];
+        if (bytes_are_within(key, purge->start, purge->end)) return purge->revision;
+    }
+    return 0;
+}
+
+struct buf *purges_encode(const struct purges *purges, uint64_t time_us)
+{
+    TL_ASSERT(purges->count >= 1);
+    const struct purge *end = purges->all + purges->count;
+    size_t bytes = PURGES_HEAD_BYTES;
+    for (const struct purge *purge = purges->all; purge < end; purge++)
+        bytes += PURGE_HEAD_BYTES + purge->start.count + purge->end.count;
+
+    struct buf *row = begin_row(bytes);
+    write_u64(row, purges->index);
+    write_u8(row, (uint8_t)purges->count);
+    for (const struct purge *purge = purges->all; purge < end; purge++) {
+        write_u64(row, purge->revision);
+        write_block(row, purge->start);
+        write_block(row, purge->end);
+    }
+
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = versions_key_make((struct versions_key){.item = VERSIONS_PURGES}, space);
+    return end_row(row, env_key, time_us);
+}
+
+bool purges_decode(struct bytes value, struct purges *out_purges)
+{
+    struct reader reader = reader_make(value);
+    out_purges->index = read_u64(&reader);
+    out_purges->count = read_u8(&reader);
+    if (out_purges->count < 1 || out_purges->count > PURGES_MAX) return false;
+
+    for (uint32_t i = 0; i < out_purges->count; i++) {
+        struct purge *purge = &out_purges->all[i];
+        purge->revision = read_u64(&reader);
+        purge->start = read_block(&reader);
+        purge->end = read_block(&reader);
+        if (purge->start.count > KEY_BYTES_MAX || purge->end.count > KEY_BYTES_MAX ||
+            (i > 0 && purge->revision < purge[-1].revision)) {
+            return false;
+        }
+    }
+    return reader_is_done(&reader);
 }

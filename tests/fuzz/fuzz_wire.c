@@ -297,6 +297,9 @@ static void try_versions(struct bytes source)
         expect_value(source, version_index_encode(&index, bytes_of("pik"), 0));
     }
 
+    struct purges purges;
+    if (purges_decode(source, &purges)) expect_value(source, purges_encode(&purges, 0));
+
     struct version_rules rules, merged = {};
     if (!version_rules_decode(source, &rules)) return;
     expect_value(source, version_rules_encode(&rules, 0));

@@ -68,6 +68,8 @@ void compare_step(struct replica *replica, const struct kv_result *result)
     SAME(state->commits_count, step->commits_count);
     SAME(state->fence_us, step->fence_us);
     SAME(state->hold_id, step->hold_id);
+    SAME(state->is_read_only, step->is_read_only);
+    HOLDS(bytes_equal(group_state_message(state), step->message));
     SAME(state->clock_us, step->clock_us);
     HOLDS(hash_equal(state->versions_digest, step->versions_digest));
 
@@ -231,6 +233,40 @@ static void compare_counts(const struct replica *replica, struct view_reader *re
     }
 }
 
+static bool on_past_row(void *context, struct bytes, struct bytes)
+{
+    *(bool *)context = true;
+    return true;
+}
+
+/* Reads the key of a random event as it was before, which must fail if a purge hides that value. */
+static void compare_past_value(const struct replica *replica, struct view_reader *reader)
+{
+    const struct kv_state *state = &replica->state;
+    const struct model *model = &replica->run->model;
+    size_t first = model_events_after(model, history_first(state->history) - 1);
+    size_t end = model_events_after(model, state->group.revision);
+    if (first == end || !replica->run->has_versions) return;
+    const struct model_event *event = &model->events[first + below(end - first)];
+
+    bool is_found = false;
+    struct revision_scan scan = {.start = event->key,
+                                 .is_single = true,
+                                 .revision = event->revision - 1,
+                                 .on_row = on_past_row,
+                                 .is_time_up = is_time_up,
+                                 .context = &is_found};
+    enum tl_err err = TL_OK;
+    for (bool is_done = false; err == TL_OK && !is_done;) {
+        err = revision_scan_run(&scan, reader, state->history, state->deletions,
+                                state->group.revision, &is_done, &fault);
+    }
+    revision_scan_deinit(&scan);
+    if (event->previous.exists &&
+        model_hides_value(model, event->key, scan.revision, state->group.index))
+        HOLDS(err == TL_ERR_COMPACTED && !is_found);
+}
+
 static void compare_rows(const struct replica *replica)
 {
     const struct model *model = &replica->run->model;
@@ -253,6 +289,7 @@ static void compare_rows(const struct replica *replica)
         HOLDS(is_version(row, key, model_find(model, key, index)));
     }
     compare_counts(replica, reader);
+    for (uint32_t i = 0; i < COUNTS_PER_COMPARISON; i++) compare_past_value(replica, reader);
     view_end(reader);
     view_reader_destroy(reader);
 }
@@ -288,12 +325,43 @@ static void compare_history(const struct replica *replica, struct history *histo
     HOLDS(!history_next(&cursor, &event));
 }
 
+/* Checks that a watch from a random position gets all events up to the first purged value. */
+static void compare_watch(const struct replica *replica)
+{
+    const struct kv_state *state = &replica->state;
+    const struct model *model = &replica->run->model;
+    uint64_t last = state->group.revision, first = history_first(state->history);
+    if (first > last || !replica->run->has_versions) return;
+    const struct event_filter filter = {.has_previous = one_in(2)};
+    uint64_t position = last - any_size((uint32_t)(last - first + 1));
+
+    uint64_t hidden = last + 1;
+    size_t end = model_events_after(model, last);
+    for (size_t i = model_events_after(model, position); i < end && hidden > last; i++) {
+        if (model_hides_event(model, &filter, &model->events[i], state->group.index))
+            hidden = model->events[i].revision;
+    }
+    replica->run->totals->versions.purged_events += hidden <= last;
+
+    struct buf *events = buf_create(HISTORY_READ_BYTES_MAX);
+    enum tl_err err = TL_OK;
+    for (uint32_t count; err == TL_OK && position < last; events->count = 0)
+        err = history_read(state->history, &filter, position, last, events, &position, &count);
+    buf_release(events);
+
+    /* A merged purge hides more, and a large revision may lack previous rows. */
+    HOLDS(position < hidden);
+    if (model->lasting.exact_purges_count <= PURGES_MAX && !filter.has_previous)
+        SAME(position + 1, hidden);
+}
+
 void compare_all(struct replica *replica)
 {
     compare_step(replica, NULL);
     compare_rows(replica);
     compare_history(replica, replica->state.history, true);
     compare_history(replica, replica->state.deletions, false);
+    compare_watch(replica);
 
     /* A scrub must not find damage, because it would find the same in every replica. */
     struct table_reader *reader;

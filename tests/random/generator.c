@@ -503,6 +503,13 @@ static void fill_seal(struct generator *gen, struct command *command)
 
 /* ---- commands ---- */
 
+static struct bytes any_message(void)
+{
+    static char message[READ_ONLY_MESSAGE_BYTES_MAX];
+    memset(message, 'a' + (int)below(26), sizeof message);
+    return bytes_make(message, any_number(0, sizeof message));
+}
+
 static void fill_command(struct generator *gen, struct command *command)
 {
     const struct model *model = gen->model;
@@ -554,6 +561,10 @@ static void fill_command(struct generator *gen, struct command *command)
         command->checkpoint_id =
             model->hold_id == 0 || deviates(gen) ? any_number(1, UINT64_MAX) : model->hold_id;
         break;
+    case COMMAND_READ_ONLY:
+        command->is_read_only = !model->is_read_only || deviates(gen);
+        if (command->is_read_only != 0) command->value = any_message();
+        break;
     case COMMAND_RULE:
     case COMMAND_SWEEP:
     case COMMAND_PURGE:
@@ -588,6 +599,7 @@ static void maybe_add_format(const struct generator *gen, struct command *comman
     memset(author, 'a' + (int)below(26), sizeof author);
     command_set_format(command, gen->model->formats,
                        bytes_make(author, any_number(0, sizeof author)));
+    command->is_tentative = command->format >= FORMATS_READ_ONLY && one_in(16);
     if (gen->run->has_versions) {
         command->clock_us = versions_read_clock(gen->run);
         if (command->type == COMMAND_DELETE_RANGE)
@@ -680,6 +692,8 @@ static enum command_type choose_type(const struct generator *gen)
 {
     /* Holds and locks must not last long, because they make most commands fail. */
     if (gen->model->hold_id != 0 && !one_in(4)) return COMMAND_RELEASE;
+    if (gen->model->formats >= FORMATS_READ_ONLY && one_in(gen->model->is_read_only ? 3 : 40))
+        return COMMAND_READ_ONLY;
     if (gen->model->intents_count > 0 && one_in(4)) return COMMAND_FINISH;
     if (gen->model->formats < FORMATS_NEWEST && one_in(16)) return COMMAND_MARK;
     for (;;) {

@@ -59,7 +59,8 @@ static void run_seed(const struct options *options, const char *dir, struct tota
 
     struct run run = {.totals = totals, .has_versions = options->has_versions};
     run.clock_us = UINT64_C(1800000000) * 1000000;
-    uint64_t formats = one_in(4) ? ONE_OF(FORMATS_OLDEST, FORMATS_PREVIOUS) : FORMATS_NEWEST;
+    uint64_t formats =
+        one_in(4) ? FORMATS_OLDEST + below(FORMATS_NEWEST - FORMATS_OLDEST) : FORMATS_NEWEST;
     bool has_deletions = options->has_versions && options->seed % DELETIONS_EVERY == 0;
     run_init(&run, dir, (uint32_t)page_bytes, has_deletions ? FORMATS_NEWEST : (uint8_t)formats);
     if (has_deletions) {

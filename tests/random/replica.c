@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <sys/stat.h>
 
+#include "trilith/kv/kv_effect.h"
 #include "trilith/kv/kv_prefetch.h"
 #include "trilith/store/file_check.h"
 #include "trilith/store/snapshot.h"
@@ -255,6 +256,39 @@ static void prefetch_entry(struct replica *replica, const struct buf *entry)
     prefetch_destroy(prefetch);
 }
 
+/* The sizes of the items that an entry rewrites without growth. */
+constexpr uint64_t INDEX_BYTES_MAX = VERSIONS_COUNT_MAX * (48 + (2 * AUTHOR_BYTES_MAX));
+constexpr uint64_t RULES_BYTES_MAX = ENV_KEY_BYTES_MAX + (VERSION_RULES_MAX * 512);
+
+/* Returns the most that the next entry may write, as a node computes it with or without rows. */
+static uint64_t find_written_max(struct replica *replica, struct kv_table *rows,
+                                 const struct buf *entry)
+{
+    struct command command;
+    if (entry_type_of(entry) != ENTRY_COMMAND) return 0;
+    REQUIRE_OK(command_decode(entry_payload(entry), &command));
+    REQUIRE_OK(kv_state_load(&replica->state, rows));
+
+    /* Without the rows, a value counts with the limit of the command, which earlier commands may
+     * have exceeded. A sweep, a purge and a deletion rewrite indexes, which is no effect. */
+    const struct kv_outlook outlook = {
+        .rules = &replica->state.versions.rules,
+        .table = command.value_bytes_max < VALUE_BYTES_MAX || one_in(2) ? rows : NULL};
+    struct txn *txn = txn_of_command(&command);
+    const struct txn_traits traits =
+        txn != NULL ? txn_traits(txn) : (struct txn_traits){.steps_max = 1};
+    txn_destroy(txn);
+    if (!kv_may_have_effect(&(struct kv_outlook){}, command.type) ||
+        command.type == COMMAND_SWEEP || (traits.has_ranges && outlook.rules->count > 0)) {
+        return UINT64_MAX;
+    }
+
+    uint64_t head_bytes = ROW_HEADER_BYTES + CONTENT_TYPE_BYTES_MAX + sizeof "-9223372036854775808";
+    if (outlook.rules->count > 0) head_bytes += INDEX_BYTES_MAX;
+    return entry->count + kv_effect_bytes(&outlook, &command) + (traits.steps_max * head_bytes) +
+           RULES_BYTES_MAX * (outlook.rules->count > 0);
+}
+
 static void apply_batch(struct replica *replica)
 {
     struct log_reader *reader;
@@ -273,10 +307,12 @@ static void apply_batch(struct replica *replica)
     for (uint32_t i = 0; i < count; i++) {
         if (i == 0 || kv_prefetch_lookups_count(entries[i]) > 1)
             prefetch_entry(replica, entries[i]);
+        uint64_t written_max = find_written_max(replica, rows, entries[i]);
         enum tl_err err = kv_state_apply(&replica->state, rows, entries[i], result);
         if (err != TL_OK) fault = *kv_table_fault(rows);
         require_ok(err, replica->state.fault_reason != NULL ? replica->state.fault_reason
                                                             : "kv_state_apply()");
+        TL_ASSERT(replica->state.written_bytes <= written_max);
         compare_step(replica, entry_type_of(entries[i]) == ENTRY_COMMAND ? result : NULL);
         buf_release(entries[i]);
     }

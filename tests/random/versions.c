@@ -81,6 +81,14 @@ static void send_purge(struct run *run)
     struct command command = {.type = COMMAND_PURGE, .key = any_known_key(&run->model)};
     command.value = any_known_key(&run->model);
     append(run, command);
+
+    /* Purges of single keys do not contain each other, and so make the list overflow. */
+    for (uint32_t i = one_in(20) ? PURGES_MAX + 8 : 0; i > 0; i--) {
+        const uint8_t bounds[] = {'p', (uint8_t)i, 0};
+        append(run, (struct command){.type = COMMAND_PURGE,
+                                     .key = bytes_make(bounds, 2),
+                                     .value = bytes_make(bounds, 3)});
+    }
 }
 
 /* ---- past states ---- */

@@ -25,6 +25,7 @@ void model_deinit(struct model *model)
     for (size_t i = 0; i < model->intents_count; i++) buf_release(model->intents[i].prepare);
     for (size_t i = 0; i < model->texts_count; i++) free(model->texts[i]);
     free(model->texts);
+    free(model->lasting.exact_purges);
     free(model->intents);
     free(model->commits);
     free(model->keys);
@@ -404,7 +405,8 @@ static bool is_blocked(const struct model *model, const struct command *command)
 {
     enum command_type type = command->type;
     if (type == COMMAND_FINISH || type == COMMAND_RESOLVE || type == COMMAND_FORGET ||
-        type == COMMAND_RELEASE || type == COMMAND_MARK || type == COMMAND_RENEW) {
+        type == COMMAND_RELEASE || type == COMMAND_MARK || type == COMMAND_RENEW ||
+        type == COMMAND_READ_ONLY) {
         return false;
     }
     bool has_conflict = model->hold_id != 0;
@@ -1106,6 +1108,8 @@ struct kv_result model_run(struct model *model, const struct command *command, r
         return run_mark(model, command);
     case COMMAND_COMPACT:
         return run_compact(model, command);
+    case COMMAND_READ_ONLY:
+        return model_run_read_only(model, command);
     case COMMAND_PREPARE:
         return run_prepare(model, command);
     case COMMAND_DECIDE:
@@ -1143,9 +1147,10 @@ static enum tl_err step_command(struct model *model, const struct buf *entry,
     model_versions_begin(model, &command, step);
     if (is_blocked(model, &command)) {
         step->result.status = KV_LOCKED;
-    } else {
-        step->result = (command.has_idempotency_key ? model_run_keyed : model_run)(model, &command,
-                                                                                   index, step);
+    } else if (command.has_idempotency_key) {
+        step->result = model_run_keyed(model, &command, index, step);
+    } else if (!model_is_refused(model, &command, &step->result)) {
+        step->result = model_run(model, &command, index, step);
     }
     model_versions_end(model, &command, step);
     step->result.index = index;
@@ -1178,6 +1183,8 @@ enum tl_err model_apply(struct model *model, const struct buf *entry)
     step.commits_count = model->commits_count;
     step.fence_us = model->fence_us;
     step.hold_id = model->hold_id;
+    step.is_read_only = model->is_read_only;
+    step.message = model->message;
     step.clock_us = model->lasting.clock_us;
     step.versions_digest = model->lasting.digest;
     step.formats = model->formats;

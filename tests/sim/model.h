@@ -11,6 +11,7 @@
 #define TL_SIM_MODEL_H
 
 #include "trilith/kv/kv_state.h"
+#include "trilith/wire/versions.h"
 #include "trilith/wire/txn.h"
 #include "version_counters.h"
 
@@ -23,6 +24,7 @@ struct model_version {
     const char *content_type;
     raft_index ttl_index; /* the log entry that set the key's expiry time */
     uint64_t ttl_s;       /* the time to live that the key was last given */
+    bool is_repeat;       /* true if the write has only repeated the newest lasting version */
 };
 
 /* A lease from its grant or from one renewal until the next renewal or its end. */
@@ -69,6 +71,7 @@ struct model_kept {
     uint64_t first_revision;
     uint64_t purged_us;
     struct bytes purged_by;
+    uint64_t log_time_us;   /* the time in the header of the index */
     struct hash128 digest;  /* the sum of the index and the values */
     size_t fewest;          /* the fewest versions to which the key was ever trimmed, or 0 */
     raft_index purge_index; /* the last entry that has purged a value of the key */
@@ -82,6 +85,14 @@ struct model_lasting {
     raft_index set_back_index; /* the last entry that has set the clock back */
     uint64_t due_us;           /* the time from which on a pass has work, or 0 */
     struct hash128 rules_digest;
+    struct purges purges; /* the list as a group stores it, in which old purges are merged */
+    struct hash128 purges_digest;
+    struct model_purge {
+        raft_index index;
+        struct purge purge;
+    } *exact_purges; /* all purges that hide values, from old to new */
+    size_t exact_purges_count;
+    size_t exact_purges_capacity;
     struct hash128 digest; /* the sum of all items, as in struct group_state */
     struct version_counters counters;
 
@@ -124,6 +135,8 @@ struct model_step {
     uint64_t commits_count;
     uint64_t fence_us;
     uint64_t hold_id;
+    bool is_read_only;
+    struct bytes message;
     uint64_t clock_us;
     uint64_t attempt_us; /* the start of the attempt of a DECIDE or FINISH, or 0 */
     struct hash128 versions_digest;
@@ -193,6 +206,8 @@ struct model {
     uint64_t restored_us; /* the log time at which a restore was sealed, or 0 */
     uint64_t fence_us;
     uint64_t hold_id;
+    bool is_read_only;
+    struct bytes message; /* the message of a read-only group */
     struct model_lasting lasting;
 };
 
@@ -242,6 +257,12 @@ void model_predict(const struct model *models, raft_group home, const struct com
 
 /* Returns whether the value with this revision is among the key's lasting versions. */
 bool model_keeps_value(const struct model_key *key, uint64_t revision);
+/* Returns whether a purge up to `index` hides the value that the key had at a revision. */
+bool model_hides_value(const struct model *model, struct bytes key, uint64_t revision,
+                       raft_index index);
+/* Returns whether those purges hide a part of the event that the filter selects. */
+bool model_hides_event(const struct model *model, const struct event_filter *filter,
+                       const struct model_event *event, raft_index index);
 /* Returns whether a COMMAND_SWEEP would have work at the group's present clock. */
 bool model_sweep_is_due(const struct model *model);
 

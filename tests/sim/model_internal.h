@@ -36,6 +36,12 @@ void model_load_record(struct model *model, struct bytes env_key, struct bytes v
 struct kv_result model_restore(struct model *model, const struct command *command,
                                uint64_t time_us);
 
+/* Executes a COMMAND_READ_ONLY. */
+struct kv_result model_run_read_only(struct model *model, const struct command *command);
+/* Returns whether the group refuses the command as read-only, and then sets the result. */
+bool model_is_refused(struct model *model, const struct command *command,
+                      struct kv_result *out_result);
+
 /* These functions run before and after every command. They advance the group's clock, and turn the
  * command's changes into lasting versions. */
 void model_versions_begin(struct model *model, const struct command *command,

@@ -166,6 +166,8 @@ struct kv_result model_run_keyed(struct model *model, const struct command *comm
     if (record != NULL && command->sequence <= record->sequence) {
         return repeat(model, command, record, time_us);
     }
+    struct kv_result refusal;
+    if (model_is_refused(model, command, &refusal)) return refusal;
     if (record == NULL) evict_records(model, time_us, command);
     uint64_t count = record == NULL ? count_evictions(model, command) : 0;
     if (count > 0) {

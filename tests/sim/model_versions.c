@@ -177,7 +177,8 @@ static void store_key(struct model *model, struct model_key *key)
         uint8_t space[ENV_KEY_BYTES_MAX];
         struct bytes env_key =
             versions_key_make((struct versions_key){VERSIONS_INDEX, 0, buf_bytes(key->key)}, space);
-        struct buf *row = version_index_encode(&index, env_key, model->lasting.log_time_us);
+        if (model->formats < 10) kept->log_time_us = model->lasting.log_time_us;
+        struct buf *row = version_index_encode(&index, env_key, kept->log_time_us);
         digest_add(&digest, write_item(model, env_key, row));
     }
     replace_digest(model, &kept->digest, digest);
@@ -225,6 +226,18 @@ static void count_version(struct version_counters *counters, struct bytes key,
     counters->versions_zero_key += memchr(key.data, 0, key.count) != NULL;
 }
 
+/* Returns whether the key's last write has left it as its newest version has it. */
+static bool is_repeat(const struct model *model, const struct model_key *key)
+{
+    if (model->formats < 10 || key->kept.count == 0) return false;
+    const struct model_version *row = &key->versions[key->versions_count - 1], *old = row - 1;
+    return old->exists && row->exists &&
+           bytes_equal(buf_bytes(old->value), buf_bytes(row->value)) &&
+           strcmp(old->content_type, row->content_type) == 0 &&
+           old->header.expiry.lease == row->header.expiry.lease &&
+           (old->header.expiry.deadline_us == 0) == (row->header.expiry.deadline_us == 0);
+}
+
 /* Makes the key's present state its newest version, if a rule covers the key. */
 static void add_version(struct model *model, struct model_key *key, struct version version)
 {
@@ -232,7 +245,16 @@ static void add_version(struct model *model, struct model_key *key, struct versi
     const struct version_rule *rule = rule_of(model, name);
     if (rule == NULL) return;
 
-    const struct model_version *row = &key->versions[key->versions_count - 1];
+    struct model_version *row = &key->versions[key->versions_count - 1];
+    row->is_repeat = version.change == VERSION_PUT && is_repeat(model, key);
+    if (row->is_repeat) {
+        newest_of(key)->repeat =
+            (struct version_repeat){row->header.revision, model->lasting.clock_us, version.author};
+        model->lasting.counters.versions_repeated++;
+        store_key(model, key);
+        return;
+    }
+
     struct hash128 value_digest = {};
     version.revision = row->header.revision;
     version.time_us = model->lasting.clock_us;
@@ -246,6 +268,7 @@ static void add_version(struct model *model, struct model_key *key, struct versi
     count_version(&model->lasting.counters, name, &version);
 
     struct model_kept *kept = &key->kept;
+    kept->log_time_us = model->lasting.log_time_us;
     if (kept->count == 0) {
         kept->first_us = version.time_us;
         kept->first_revision = version.revision;
@@ -284,14 +307,21 @@ static void sweep_index(struct model *model, struct model_key *key)
     bool has_changed = false;
     if (rule != NULL && !rule->is_ready) {
         has_changed = correct_time(lasting, &kept->first_us);
-        for (size_t i = 0; i < kept->count; i++)
+        for (size_t i = 0; i < kept->count; i++) {
             has_changed |= correct_time(lasting, &kept->all[i].version.time_us);
+            has_changed |= correct_time(lasting, &kept->all[i].version.repeat.time_us);
+        }
     }
 
     size_t count = rule != NULL ? rule->count : 0;
     const struct version *newest = newest_of(key);
     if (rule != NULL && version_is_deletion(newest)) {
-        if (lasting->clock_us < newest->time_us + rule->deleted_for_s * SECOND_US) {
+        uint64_t period_us = rule->deleted_for_s * SECOND_US;
+        bool is_due = lasting->clock_us >= newest->time_us + period_us;
+        bool is_young =
+            model->formats >= 10 && lasting->log_time_us < kept->log_time_us + period_us;
+        lasting->counters.forgettings_delayed += is_due && is_young;
+        if (!is_due || is_young) {
             expect_forgetting(model, rule, newest);
         } else {
             count = 0;
@@ -478,6 +508,48 @@ static uint64_t purge_key(struct model *model, struct model_key *key)
     return count;
 }
 
+/* Notes that the readers of the history get no earlier value of the range any more. */
+static void hide_range(struct model *model, const struct command *command)
+{
+    static const uint8_t env_key[] = {ENV_KEY_VERSIONS, VERSIONS_PURGES};
+    struct model_lasting *lasting = &model->lasting;
+    const struct model_purge exact = {
+        model->steps_count + 1,
+        {model->revision, keep_bytes(model, command->key), keep_bytes(model, command->value)}};
+    lasting->exact_purges = model_grow(lasting->exact_purges, lasting->exact_purges_count,
+                                       &lasting->exact_purges_capacity, sizeof exact);
+    lasting->exact_purges[lasting->exact_purges_count++] = exact;
+
+    purges_add(&lasting->purges, exact.purge, exact.index);
+    struct buf *row = purges_encode(&lasting->purges, lasting->log_time_us);
+    replace_digest(model, &lasting->purges_digest,
+                   write_item(model, bytes_make(env_key, sizeof env_key), row));
+}
+
+bool model_hides_value(const struct model *model, struct bytes key, uint64_t revision,
+                       raft_index index)
+{
+    const struct model_lasting *lasting = &model->lasting;
+    for (size_t i = 0; i < lasting->exact_purges_count; i++) {
+        const struct model_purge *exact = &lasting->exact_purges[i];
+        if (exact->index > index || !bytes_are_within(key, exact->purge.start, exact->purge.end))
+            continue;
+        const struct model_version *present = model_find(model, key, exact->index);
+        if (present != NULL && present->header.revision > revision) return true;
+    }
+    return false;
+}
+
+bool model_hides_event(const struct model *model, const struct event_filter *filter,
+                       const struct model_event *event, raft_index index)
+{
+    if (filter->has_no_values) return false;
+    if (event->row.exists && model_hides_value(model, event->key, event->revision, index))
+        return true;
+    return filter->has_previous && event->previous.exists &&
+           model_hides_value(model, event->key, event->revision - 1, index);
+}
+
 static struct kv_result run_purge(struct model *model, const struct command *command)
 {
     struct kv_result result = {.status = KV_DELETED};
@@ -494,6 +566,7 @@ static struct kv_result run_purge(struct model *model, const struct command *com
         }
     }
     free(items.all);
+    if (model->formats >= 10 && model->revision > 1) hide_range(model, command);
     return result;
 }
 

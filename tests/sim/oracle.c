@@ -251,6 +251,8 @@ static bool has_state_of(const struct group_state *state, const struct model_ste
            state->intents_count == step->intents_count &&
            state->commits_count == step->commits_count && state->fence_us == step->fence_us &&
            state->hold_id == step->hold_id && state->clock_us == step->clock_us &&
+           state->is_read_only == step->is_read_only &&
+           bytes_equal(group_state_message(state), step->message) &&
            hash_equal(state->versions_digest, step->versions_digest);
 }
 
@@ -488,7 +490,7 @@ static void ghost_push(struct ghost_log *ghost, const struct buf *entry, raft_te
 
 /* Checks a committed command against the client request that caused it. Commands for expiry,
  * upgrades, two-phase commits and checkpoints come from the nodes themselves, and those for
- * versions are checked in versions.c. */
+ * versions and for a read-only state are checked in versions.c. */
 static void record_command(struct sim *sim, const struct sim_node *node, raft_group group,
                            const struct buf *entry)
 {
@@ -506,8 +508,8 @@ static void record_command(struct sim *sim, const struct sim_node *node, raft_gr
                class == CMD_CLASS_CHECKPOINT) {
         moments_note_step(sim, node, command.origin);
     } else if (command.type != COMMAND_TICK && command.type != COMMAND_SWEEP &&
-               class != CMD_CLASS_VERSIONS && class != CMD_CLASS_ATTEMPT &&
-               model_step(model, index)->result.status != KV_LOCKED) {
+               command.type != COMMAND_READ_ONLY && class != CMD_CLASS_VERSIONS &&
+               class != CMD_CLASS_ATTEMPT && model_step(model, index)->result.status != KV_LOCKED) {
         oracle_note_executed(sim, group, index);
         if (!sim->is_over) tentative_on_committed(sim, group, entry);
     }

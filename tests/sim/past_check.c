@@ -56,7 +56,8 @@ static raft_index index_of_point(const struct model *model, struct past_point po
 
 /* ---- keys ---- */
 
-/* Returns how often the key has changed after an entry. The renewal of a TTL is no change. */
+/* Returns how often the key has changed after an entry. The renewal of a TTL is no change, and
+ * neither is a repeated write. */
 static size_t count_changes(const struct model_key *key, raft_index after)
 {
     size_t count = 0;
@@ -64,7 +65,7 @@ static size_t count_changes(const struct model_key *key, raft_index after)
         const struct row_header *old = &key->versions[i - 1].header;
         bool is_renewal =
             key->versions[i].header.revision == old->revision && expiry_is_set(old->expiry);
-        count += key->versions[i].index > after && !is_renewal;
+        count += key->versions[i].index > after && !is_renewal && !key->versions[i].is_repeat;
     }
     return count;
 }
@@ -76,6 +77,13 @@ static bool was_ever_expiring(const struct model_key *key, uint64_t revision)
         if (header->revision == revision && expiry_is_set(header->expiry)) return true;
     }
     return false;
+}
+
+/* Returns the revision of the lasting version that stands for a state of the key. */
+static uint64_t revision_of_version(const struct model_version *row)
+{
+    while (row->is_repeat) row--;
+    return row->header.revision;
 }
 
 static const char *check_key(const struct past_check *check, const struct model *model,
@@ -97,13 +105,16 @@ static const char *check_key(const struct past_check *check, const struct model 
     }
 
     if (!exists) return "a past state has a key that did not exist";
-    if (choice.revision != row->header.revision) return "a past state has the wrong version";
+    if (choice.revision != row->header.revision && choice.revision != revision_of_version(row) &&
+        choice.verdict != PAST_EXPIRING) {
+        return "a past state has the wrong version";
+    }
     bool is_expiring = expiry_is_set(row->header.expiry);
     if (choice.verdict == PAST_EXPIRING) {
         counters->past_expiring++;
         /* A touch has no revision of its own. */
         if (check->select.point.revision != 0)
-            is_expiring = was_ever_expiring(key, choice.revision);
+            is_expiring |= was_ever_expiring(key, choice.revision);
         return is_expiring ? NULL : "a permanent key is refused as expiring";
     }
     if (is_expiring) return "a past state has a key with an expiry";
@@ -151,7 +162,7 @@ static void parts_add(struct parts *parts, const struct model *model, const stru
     for (size_t i = 0; i < key->versions_count; i++) {
         raft_index index = key->versions[i].index;
         const struct model_step *step = model_step(model, index);
-        if (step->attempt_us == 0) continue;
+        if (step->attempt_us == 0 || key->versions[i].is_repeat) continue;
         parts->all = model_grow(parts->all, parts->count, &parts->capacity, sizeof *parts->all);
         parts->all[parts->count++] = (struct part){step->attempt_us, index > at,
                                                    step->clock_us < step->attempt_us ||

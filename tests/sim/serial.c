@@ -408,6 +408,8 @@ static bool is_response_to(struct sim *sim, const struct decision *decision,
                            const struct kv_result *result)
 {
     if (!have_same_outcome(result, &decision->result)) return false;
+    if (result->status == KV_READ_ONLY)
+        return bytes_equal(result->results, decision->result.results);
     if (result->status != KV_TXN) return result->results.count == 0;
     const struct decision *original = find_original(sim, decision);
     bool may_be_lost = original != decision

@@ -940,6 +940,7 @@ static void profile_versions(struct swarm *swarm)
     prng_init(&prng, swarm->upgrade_ns);
     applied[prng_below(&prng, TL_COUNT_OF(applied))](swarm);
     swarm->has_versions = true;
+    swarm->watchers_count = TL_MAX(swarm->watchers_count, 2);
     swarm->upgrade_ns /= 8;
     if (swarm->shards_count > 0) swarm->cross_ppm = TL_MAX(swarm->cross_ppm, 300000);
 }

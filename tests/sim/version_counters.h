@@ -26,6 +26,10 @@
     X(versions_of_parts)    \
     X(versions_longest_key) \
     X(versions_displaced)   \
+    X(versions_repeated)    \
+    X(refused_read_only)    \
+    X(purged_events)        \
+    X(forgettings_delayed)  \
     X(versions_trimmed)     \
     X(values_purged)        \
     X(keys_forgotten)       \

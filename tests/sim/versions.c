@@ -1,8 +1,9 @@
 /* versions.c - see versions.h.
  *
- * The operator sets rules, purges, and adds small steps to sweeps. The reader takes the steps of
- * `trilith export --versions --until` while other clients write, and sends each request to any
- * node. Both visit only the groups that have keys, one after the other.
+ * The operator sets rules, purges, adds small steps to sweeps, and makes the groups read-only for a
+ * moment. The reader takes the steps of `trilith export --versions --until` while other clients
+ * write, and sends each request to any node. Both visit only the groups that have keys, one after
+ * the other.
  */
 
 #include "versions.h"
@@ -108,6 +109,14 @@ const char *versions_find_unsettled(const struct sim *sim, raft_group group)
     if (sim->versions == NULL) return NULL;
     if (sim->versions->actors[0].is_busy || sim->versions->actors[1].is_busy)
         return "or another has requests for versions";
+    if (sim->models[group].is_read_only) return "and others are read-only";
+    for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
+        if (!sim->nodes[i].is_wanted || !host_has(&sim->nodes[i], group)) continue;
+        static struct node_status status;
+        node_get_status(sim->nodes[i].node, &status);
+        if (status.effect_bytes > 0) return "or another still charges the effect of an entry";
+    }
+
     /* The group's clock may be ahead of the leader's, which then waits. */
     const struct model_lasting *lasting = &sim->models[group].lasting;
     bool is_urgent = lasting->rules.cursor.count > 0 || lasting->rules.not_before_us == 0;
@@ -123,8 +132,23 @@ static const struct bytes *draw_known_prefix(struct sim *sim)
     return rules->count > 0 ? &rules->all[below(sim, rules->count)].prefix : NULL;
 }
 
+static bool is_any_read_only(const struct sim *sim)
+{
+    for (uint32_t group = 1; group < sim->groups_count; group++) {
+        if (sim->models[group].is_read_only) return true;
+    }
+    return false;
+}
+
 static struct buf *draw_command(struct sim *sim)
 {
+    if (is_any_read_only(sim)) return command_encode(&(struct command){.type = COMMAND_READ_ONLY});
+    if (sim->models[sim->versions->groups[0]].formats >= FORMATS_READ_ONLY && below(sim, 8) == 0) {
+        return command_encode(&(struct command){.type = COMMAND_READ_ONLY,
+                                                .is_read_only = 1,
+                                                .value = bytes_make("moving", below(sim, 7))});
+    }
+
     uint8_t spaces[2][KEY_BYTES_MAX], settings[RULE_SETTINGS_BYTES];
     struct bytes keys[2];
     for (uint32_t i = 0; i < 2; i++) {
@@ -402,12 +426,13 @@ void versions_on_event(struct sim *sim, const struct sim_event *event)
     if (actor->has_outcome) {
         actor->is_busy = judge_outcome(sim, actor);
     } else {
-        actor->is_busy = !sim->is_calm && begin_task(sim, actor);
+        bool has_task = !sim->is_calm || (actor->number == 0 && is_any_read_only(sim));
+        actor->is_busy = has_task && begin_task(sim, actor);
     }
 
     if (actor->is_busy) {
         send_request(sim, actor);
-    } else if (!sim->is_calm) {
+    } else if (!sim->is_calm || actor->number == 0) {
         push_next(actor, actor->number == 0 ? 400 * SIM_MS : 30 * SIM_MS);
     }
 }

@@ -4,7 +4,8 @@
  * events were compacted, and sometimes at random, it restarts with another range. These invariants
  * are checked:
  *
- *   93  a watch receives the model's events of each group once, in order, and in whole revisions
+ *   93  a watch receives the model's events of each group once, in order, and in whole revisions,
+ *       but no value whose purge its node has applied
  *   94  its position never decreases, and never passes an event that it has not received
  *   95  it ends only with a documented error, and is not compacted while the events must exist,
  *       or while the replicas must be able to prove that it misses none
@@ -39,7 +40,8 @@ enum pace { PACE_IN_CALLBACK, PACE_PROMPT, PACE_SLOW, PACES_COUNT };
 struct message {
     uint32_t place;
     struct buf *events;
-    uint64_t position; /* the revision that the watch had reached when it delivered the message */
+    uint64_t position;  /* the revision that the watch had reached when it delivered the message */
+    raft_index applied; /* what the node had applied of the group then; 0 without a replica */
     struct message *next;
 };
 
@@ -178,11 +180,13 @@ static void handle_message(struct watcher *watcher, const struct message *messag
     struct reader reader = reader_make(buf_bytes(message->events));
     uint64_t last = 0;
     for (struct event event; event_next(&reader, &event); last = event.revision) {
-        if (!is_same_event(&watcher->watch.filter, &event, next_selected(watcher, model, &number),
-                           watcher->positions[place])) {
+        const struct model_event *expected = next_selected(watcher, model, &number);
+        if (!is_same_event(&watcher->watch.filter, &event, expected, watcher->positions[place])) {
             fail(watcher, 93, place, "gets an event that is not the next, of", event.revision);
             return;
         }
+        if (model_hides_event(model, &watcher->watch.filter, expected, message->applied))
+            fail(watcher, 93, place, "gets a purged value of revision", event.revision);
         counters->watch_events++;
         counters->watch_events_expired += event.is_expired;
     }
@@ -243,6 +247,20 @@ static bool is_provable(const struct watcher *watcher, uint32_t place)
     return bytes <= DELETIONS_KEPT_BYTES / 2 / watcher->sim->swarm.limits_divisor;
 }
 
+/* Returns whether a purge hides one of the watch's next events. A list of purges that has
+ * overflowed may hide further events. */
+static bool meets_purge(const struct watcher *watcher, uint32_t place)
+{
+    const struct model *model = model_of(watcher, place);
+    size_t number = model_events_after(model, watcher->positions[place]);
+    for (const struct model_event *event; (event = next_selected(watcher, model, &number));) {
+        if (!model_hides_event(model, &watcher->watch.filter, event, model->steps_count)) continue;
+        watcher->sim->result->counters.versions.purged_events++;
+        return true;
+    }
+    return model->lasting.exact_purges_count > PURGES_MAX;
+}
+
 /* Returns whether a watch may fail because its events were compacted. In a recovered cluster that
  * is not allowed while any replica has the events. */
 static bool may_be_compacted(const struct watcher *watcher)
@@ -255,6 +273,7 @@ static bool may_be_compacted(const struct watcher *watcher)
     for (uint32_t place = 0; place < watcher->watch.groups_count; place++) {
         /* A Compact hides the values that were replaced up to its revision. */
         if (watcher->positions[place] < model_of(watcher, place)->compacted_revision) return true;
+        if (meets_purge(watcher, place)) return true;
         if (is_stored && is_kept_by_all(watcher, place)) continue;
         if (is_stored && watcher->is_opened_at_rest && is_provable(watcher, place)) continue;
         if (!watcher->is_opened_at_rest ||
@@ -398,6 +417,8 @@ static void on_events(struct node_watch *watch, uint32_t place, struct bytes eve
     **at = (struct message){.place = place,
                             .events = buf_copy(events),
                             .position = node_watch_position(node, watch, place)};
+    const struct group_state *state = node_applied_state(node, watch->first_group + place);
+    if (state != NULL) (*at)->applied = state->index;
     sim_trace(sim, "watcher %u gets %zu bytes of g%" PRIu32 " up to %" PRIu64, watcher->number,
               events.count, watch->first_group + place, (*at)->position);
     if (!sim->is_calm && prng_chance(&sim->timed_random, 2000)) {

@@ -32,7 +32,7 @@ tests_unit_test_wire_SOURCES = tests/fuzz/fuzz_wire.c tests/unit/wire/test_comma
     tests/unit/wire/test_placement.c tests/unit/wire/test_raft_message.c \
     tests/unit/wire/test_row.c tests/unit/wire/test_snapshot_chunk.c tests/unit/wire/test_tablet.c \
     tests/unit/wire/test_attempt.c tests/unit/wire/test_inquiry.c tests/unit/wire/test_token.c \
-    tests/unit/wire/test_schedule.c tests/unit/wire/test_quorum.c \
+    tests/unit/wire/test_schedule.c tests/unit/wire/test_quorum.c tests/unit/wire/test_purges.c \
     tests/unit/wire/test_txn.c tests/unit/wire/test_wire_fuzz.c tests/unit/wire/wire_samples.c \
     tests/fuzz/fuzz_wire.h tests/unit/wire/wire_samples.h
 tests_unit_test_wire_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) \
@@ -164,7 +164,7 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_slow_flush.c tests/unit/node/test_freeze.c \
     tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
     tests/unit/node/node_cluster.c tests/unit/node/test_interval_tree.c \
-    tests/lib/placement_pool.c tests/unit/node/test_log_time.c \
+    tests/lib/placement_pool.c tests/unit/node/test_log_time.c tests/unit/node/test_steady_clock.c \
     tests/unit/node/test_node_admin.c tests/unit/node/test_node_backup.c \
     tests/unit/node/test_node_bootstrap.c \
     tests/unit/node/test_node_digest.c tests/unit/node/test_node_fetch.c \

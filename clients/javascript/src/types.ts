@@ -136,6 +136,8 @@ export interface Version {
   isPurged: boolean;
   /** True if the key was found in this state at `timeUs`, and the change happened earlier. */
   isAdopted: boolean;
+  /** True for the key's last write if that has only repeated the version before it. */
+  isRepeated: boolean;
 }
 
 /** The list of the kept versions of one key, which may be deleted by now. */

@@ -19,6 +19,7 @@ interface JsonVersion {
   expires?: boolean;
   purged?: boolean;
   adopted?: boolean;
+  repeated?: boolean;
 }
 
 interface JsonIndex {
@@ -42,6 +43,7 @@ function decodeVersion(json: JsonVersion): Version {
     hasExpiry: json.expires === true,
     isPurged: json.purged === true,
     isAdopted: json.adopted === true,
+    isRepeated: json.repeated === true,
   };
 }
 

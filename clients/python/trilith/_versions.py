@@ -26,6 +26,7 @@ class Version:
     has_expiry: bool  # true if the key had a TTL or a lease
     is_purged: bool  # true if the value can no longer be read
     is_adopted: bool  # true if the key was found so at `time_us`, and had changed earlier
+    is_repeated: bool = False  # true for a last write that has only repeated the version before
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +52,7 @@ def _version_of_json(members: Json) -> Version:
         members.get("expires", False),
         members.get("purged", False),
         members.get("adopted", False),
+        members.get("repeated", False),
     )
 
 

@@ -83,6 +83,7 @@ struct intent_source {
 /* An intent or a commit record in memory. */
 struct kv_attempt {
     struct attempt_item item; /* without the author and the part */
+    uint64_t effect_bytes;    /* kv_effect_bytes() of an intent's part; 0 if it was loaded */
     /* The next three fields belong to the caller, which recovers abandoned attempts; initially
      * 0. */
     struct intent_source source;
@@ -100,6 +101,7 @@ struct kv_attempts {
     void *tree; /* the same by kind and id, for tsearch() */
     struct lock_set locks;
     size_t parts_bytes;
+    uint64_t effect_bytes; /* the sum over the intents */
 };
 
 /* The group's rules of versions in memory. It is read-only outside src/kv. */
@@ -125,6 +127,7 @@ struct kv_state {
     struct buf *results; /* results of the last transaction; owned; NULL before the first one */
     /* Cost of the last entry: bytes read and written, and KV_ROW_COST_BYTES for each row. */
     uint64_t cost_bytes;
+    uint64_t written_bytes; /* the size of the rows and versions that the last entry has written */
     bool is_stamped;        /* true if the last entry was a command with a lease-clock stamp */
     uint32_t expired_count; /* number of expired keys that the last entry deleted */
     struct kv_range_step range_step; /* the step of the last entry, or zeros */

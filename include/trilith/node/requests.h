@@ -331,6 +331,7 @@ struct node_fetch {
     uint64_t retry_ns;
     uint32_t compacted_count; /* number of peers whose history lacks the requested events */
     bool is_compacted_here;
+    raft_index purge_index; /* the last purge that a replica has reported with TL_ERR_COMPACTED */
     bool was_below_history; /* true if the local history lacked the position at the start */
     bool was_locked;        /* true if the fetch has waited for a lock on some replica */
     struct buf *locked_key; /* the key of a range or lease whose lock the fetch awaits, or NULL */
@@ -353,9 +354,9 @@ struct node_fetch {
  * fetch ends with TL_ERR_DAMAGED if none can serve it. Returns the same errors as node_read().
  * on_done is never called before this function returns.
  *
- * A fetch with is_at needs no quorum if a replica has applied its revision. It ends with
- * TL_ERR_AHEAD if the group has not reached that revision, and with TL_ERR_COMPACTED if the keys
- * have changed and no reachable replica has the later events. */
+ * A fetch with is_at needs no quorum if a replica has caught up once, and has its revision. It ends
+ * with TL_ERR_AHEAD if the group has not reached that revision, and with TL_ERR_COMPACTED if the
+ * keys have changed and no reachable replica has the later events. */
 enum tl_err node_fetch(struct node *node, struct node_fetch *fetch);
 void node_fetch_cancel(struct node *node, struct node_fetch *fetch);
 

@@ -66,14 +66,15 @@ struct node_group_status {
     raft_id differing[CLUSTER_MEMBERS_MAX];
     uint32_t damaged_count; /* members whose table of the group is damaged, including this node */
     raft_id damaged[CLUSTER_MEMBERS_MAX];
-    uint64_t history_first; /* the first revision that this node can deliver to a watch, or 0 */
-    uint64_t history_ms;    /* the time for which the history is at least complete */
-    bool is_backfilling;    /* see node_is_backfilling() */
-    uint64_t intent_age_ms; /* the time for which this replica has had its oldest intent, or 0 */
-    bool is_damaged;        /* true if the table on this node is damaged */
-    bool has_healthy_peer;  /* true if is_damaged and a connected member can replace the table */
-    bool is_unchecked;      /* true until the table has been verified after a start */
-    bool is_log_full;       /* true if is_damaged and the replica accepts no entries */
+    uint64_t purged_revision; /* the group's revision at its last purge, or 0 */
+    uint64_t history_first;   /* the first revision that this node can deliver to a watch, or 0 */
+    uint64_t history_ms;      /* the time for which the history is at least complete */
+    bool is_backfilling;      /* see node_is_backfilling() */
+    uint64_t intent_age_ms;   /* the time for which this replica has had its oldest intent, or 0 */
+    bool is_damaged;          /* true if the table on this node is damaged */
+    bool has_healthy_peer;    /* true if is_damaged and a connected member can replace the table */
+    bool is_unchecked;        /* true until the table has been verified after a start */
+    bool is_log_full;         /* true if is_damaged and the replica accepts no entries */
     uint64_t repair_missing_bytes; /* the free space that the repair lacks, or 0 */
     struct raft_status raft;
     struct raft_runs runs;
@@ -203,9 +204,11 @@ struct node_status {
     /* the error with which this node, as a leader, refuses new data, or TL_OK */
     enum tl_err space_lack;
     uint64_t replayed_count; /* entries replayed at the last start */
+    uint64_t effect_bytes;   /* the largest effects of the entries and intents that are pending */
     /* writes accepted without a quorum that this node has still to send */
     uint32_t tentative_count;
     uint64_t tentative_bytes;
+    bool has_tentative_writes; /* --tentative-writes */
     uint32_t log_commit_age_ms;
     bool is_log_commit_slow; /* true if a log commit has run longer than NODE_LOG_COMMIT_SLOW_NS */
     /* A sentence that says what a node without a cluster waits for; "" once it has a cluster. */

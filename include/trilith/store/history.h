@@ -79,6 +79,14 @@ void history_skip(struct history *history, uint64_t revision);
  * be below history_first(). */
 void history_rewind(struct history *history, uint64_t revision);
 
+struct purges; /* wire/versions.h */
+
+/* Replaces the purges, which hide values from the readers, by a copy of their valid item. */
+void history_set_purges(struct history *history, struct bytes row);
+const struct purges *history_purges(const struct history *history);
+/* Returns whether a purge hides the value that a key had before this revision changed it. */
+bool history_hides_previous(const struct history *history, struct bytes key, uint64_t revision);
+
 /* Returns whether there are revisions below the history, and the pool has not dropped them. */
 bool history_wants_older(const struct history *history);
 /* Copies about bytes_max of the events that end with the revision piece->last, but always whole
@@ -115,8 +123,9 @@ size_t history_delta_bytes(const struct history_delta *delta);
 /* Leaves out all revisions, so that the flush empties the table's history. */
 void history_delta_clear(struct history_delta *delta);
 
-/* Replaces the history by the items of this kind in a table that no thread is flushing. Returns
- * false if the events could not be read. The history is then empty; a scrub finds the damage. */
+/* Replaces the history by the items of this kind in a table that no thread is flushing, and for
+ * ENV_KEY_HISTORY its purges too. Returns false if they could not be read. The history is then
+ * empty; a scrub finds the damage. */
 bool history_load(struct history *history, struct table *table, enum env_key_kind kind);
 
 /* A position between two events. It is valid until the history or any other history of its pool
@@ -150,10 +159,12 @@ void history_count_scan_steps(struct history *history, uint64_t steps_count);
 
 /* Appends the selected events of the revisions in (after, last] to `out_events`, which must have
  * space for HISTORY_READ_BYTES_MAX. May stop early, but only between two revisions. *out_position
- * is the last revision examined, and *out_visited_count the number of events examined.
+ * is the last revision examined, and *out_visited_count the number of events examined. After a
+ * purge, a call may only extend the index, and leave the position at `after`.
  *
  * Returns TL_ERR_COMPACTED if the history lacks revision after + 1 or a requested part of it, such
- * as a dropped previous row, a row that fails its checksum, or a value that Compact has hidden. */
+ * as a dropped previous row, a row that fails its checksum, or a value that Compact or a purge has
+ * hidden. */
 enum tl_err history_read(struct history *history, const struct event_filter *filter, uint64_t after,
                          uint64_t last, struct buf *out_events, uint64_t *out_position,
                          uint32_t *out_visited_count);

@@ -49,6 +49,9 @@ struct command {
     struct bytes author; /* who has sent the request; empty if anonymous; <= AUTHOR_BYTES_MAX */
     uint64_t clock_us;   /* the leader's wall clock; see command_set_clock() */
     enum deletion_extent extent; /* not part of the fingerprint either */
+    /* True if a node has acknowledged the write without a quorum, so that a read-only group must
+     * still execute it. It needs FORMATS_READ_ONLY, and is not part of the fingerprint. */
+    bool is_tentative;
     enum command_condition condition;
     uint64_t condition_revision;
     bool value_is_json; /* true if `value` has been validated as a single JSON text */
@@ -68,6 +71,7 @@ struct command {
         uint64_t tag_tablet;       /* GRANT: the tablet of the lease's tag, or 0 without a tag */
         uint64_t checkpoint_id;    /* HOLD, RELEASE */
         uint64_t items_max;        /* SWEEP: at most SWEEP_ITEMS_MAX */
+        uint64_t is_read_only;     /* READ_ONLY: 0 or 1 */
         uint64_t raw_operand;      /* any of these, for code that only encodes or compares it */
     };
     uint64_t origin;          /* raft_id of the node that received the request */
@@ -189,8 +193,10 @@ enum kv_status {
     KV_TOO_MANY_ATTEMPTS = 21, /* the tablet has reached its limit of intents or commit records */
     /* HTTP 409: the session has a request with this sequence and another nonce; not recorded */
     KV_SESSION_COPIED = 22,
+    /* HTTP 409: the group is read-only, and `results` has its message; not recorded */
+    KV_READ_ONLY = 23,
 };
-#define KV_STATUS_LAST KV_SESSION_COPIED
+#define KV_STATUS_LAST KV_READ_ONLY
 
 /* Returns whether the status is valid as the result of a whole command. */
 static inline bool kv_status_is_valid(enum kv_status status)

@@ -45,6 +45,7 @@ enum command_flag {
     CMD_PASSES_STALL = 1 << 12, /* It is proposed while other writes fail with TL_ERR_STALLED. */
     CMD_RENEWAL = 1 << 13,      /* It prefers a reserved place, so that overload expires no key. */
     CMD_URGENT = 1 << 14,       /* Others wait for it, so it may fall back on a reserved place. */
+    CMD_STATE_ONLY = 1 << 15,   /* It changes no item, so it may use nearly all the last reserve. */
 
     /* The flags of a command that ends locks, a commit record or a hold. If it were refused, these
      * would stay until their recovery. */
@@ -80,7 +81,8 @@ enum command_flag {
     X(COMMAND_GET, 7, "get", CMD_CLASS_NONE, 7, CMD_IN_TXN | CMD_SHARES_LOCK | CMD_PASSES_FULL)    \
                                                                                                    \
     /* Raises the group's format version to format_version (formats.h). */                         \
-    X(COMMAND_MARK, 8, "mark", CMD_CLASS_GROUP, 7, CMD_PASSES_FULL | CMD_PASSES_HOLD)              \
+    X(COMMAND_MARK, 8, "mark", CMD_CLASS_GROUP, 7,                                                 \
+      CMD_PASSES_FULL | CMD_PASSES_HOLD | CMD_STATE_ONLY)                                          \
                                                                                                    \
     /* These two commands restore a backup (restore.h). They change nothing unless the group has   \
      * the revision condition_revision, which is that of a group that was never written. */        \
@@ -113,7 +115,7 @@ enum command_flag {
       CMD_KEYED | CMD_IN_TXN | CMD_READS_RANGE | CMD_PASSES_FULL)                                  \
                                                                                                    \
     /* Raises the group's compacted_revision to compact_revision. is_extended is always set. */    \
-    X(COMMAND_COMPACT, 17, "compact", CMD_CLASS_GROUP, 7, CMD_PASSES_FULL)                         \
+    X(COMMAND_COMPACT, 17, "compact", CMD_CLASS_GROUP, 7, CMD_PASSES_FULL | CMD_STATE_ONLY)        \
                                                                                                    \
     /* The four steps of two-phase commit. A PREPARE or DECIDE must not be repeated, unless the    \
      * earlier copy was certainly not executed. */                                                 \
@@ -130,8 +132,9 @@ enum command_flag {
                                                                                                    \
     /* These two commands begin and end a hold. Like a PREPARE, a HOLD must not be repeated. */    \
     X(COMMAND_HOLD, 23, "hold", CMD_CLASS_CHECKPOINT, 7,                                           \
-      CMD_UNBLOCKS | CMD_URGENT | CMD_PASSES_FULL)                                                 \
-    X(COMMAND_RELEASE, 24, "release", CMD_CLASS_CHECKPOINT, 7, CMD_UNBLOCKS | CMD_CLEANUP)         \
+      CMD_UNBLOCKS | CMD_URGENT | CMD_PASSES_FULL | CMD_STATE_ONLY)                                \
+    X(COMMAND_RELEASE, 24, "release", CMD_CLASS_CHECKPOINT, 7,                                     \
+      CMD_UNBLOCKS | CMD_CLEANUP | CMD_STATE_ONLY)                                                 \
                                                                                                    \
     /* Sets the rule for the versions of the prefix `key`; see rule_of_command(). */               \
     X(COMMAND_RULE, 25, "rule", CMD_CLASS_VERSIONS, 9, CMD_PASSES_FULL)                            \
@@ -140,7 +143,11 @@ enum command_flag {
     X(COMMAND_SWEEP, 26, "sweep", CMD_CLASS_GROUP, 9, CMD_READS_RANGE | CMD_PASSES_FULL)           \
                                                                                                    \
     /* Deletes the earlier values of a limited number of keys from the start of [key, value). */   \
-    X(COMMAND_PURGE, 27, "purge", CMD_CLASS_VERSIONS, 9, CMD_READS_RANGE | CMD_PASSES_FULL)
+    X(COMMAND_PURGE, 27, "purge", CMD_CLASS_VERSIONS, 9, CMD_READS_RANGE | CMD_PASSES_FULL)        \
+                                                                                                   \
+    /* Sets the group's read_only to is_read_only, and its message to `value`. */                  \
+    X(COMMAND_READ_ONLY, 28, "read_only", CMD_CLASS_GROUP, 10,                                     \
+      CMD_HAS_VALUE | CMD_PASSES_FULL | CMD_PASSES_HOLD | CMD_STATE_ONLY)
 /* clang-format on */
 
 enum command_type {

@@ -164,6 +164,7 @@ struct fetch_reply {
     uint64_t request_id; /* copied from the fetch */
     enum tl_err err;
     struct fetch_result result; /* if fetch_has_result(err), else zeros */
+    raft_index purge_index;     /* with TL_ERR_COMPACTED, the replica's last purge; otherwise 0 */
 };
 struct buf *fetch_reply_encode(const struct fetch_reply *reply); /* returns a sealed frame */
 /* Decodes a reply and checks its rows, except for their values, which the frame's checksum

@@ -12,16 +12,21 @@
 #include "trilith/wire/entry.h"
 
 /* These numbers are stored, and must not change. The versions 7 to 9 are closed. */
-#define FORMATS_NONE 0u   /* a directory or table that has neither entry 1 nor a snapshot yet */
-#define FORMATS_OLDEST 7u /* the oldest version that this program reads */
-#define FORMATS_NEWEST 9u /* the version of a new cluster */
-#define FORMATS_MAX 255u  /* the largest version that the encodings can represent */
+#define FORMATS_NONE 0u    /* a directory or table that has neither entry 1 nor a snapshot yet */
+#define FORMATS_OLDEST 7u  /* the oldest version that this program reads */
+#define FORMATS_NEWEST 10u /* the version of a new cluster */
+#define FORMATS_MAX 255u   /* the largest version that the encodings can represent */
 
 #define FORMATS_REDO 8u    /* the first version with redo records and partial drains in the log */
 #define FORMATS_AUTHORS 9u /* the first version whose commands have a format, author and clock */
 #define FORMATS_JSON_LISTS 9u   /* the first version in which a JSON append begins a list */
 #define FORMATS_KEPT_RECORDS 9u /* the first version that evicts no idempotency record early */
 #define FORMATS_LONG_PARTS 9u   /* the first version with compound transactions across tablets */
+
+#define FORMATS_REPEATS 10u   /* the first version in which equal writes make one version */
+#define FORMATS_PURGES 10u    /* the first version in which a purge hides values of the history */
+#define FORMATS_LOG_AGES 10u  /* the first version that forgets a deleted key by log time too */
+#define FORMATS_READ_ONLY 10u /* the first version in which a group can be read-only */
 
 /* The version that a peer must know, because an upgrade must not skip a version. */
 #define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)

@@ -14,9 +14,9 @@
 #define LOAD_BYTES_MAX (256u * 1024u)
 
 struct load_traits {
-    bool is_timed;     /* true if an item is a lease or a row that expires */
-    bool has_records;  /* true if an item is an idempotency record */
-    bool has_versions; /* true if an item belongs to lasting versions */
+    bool is_timed;    /* true if an item is a lease or a row that expires */
+    bool has_records; /* true if an item is an idempotency record */
+    uint8_t format;   /* the lowest `format` of a command that may load the items */
 };
 
 /* Checks the value of a load command: a sequence of at least one snapshot item, each of which is a

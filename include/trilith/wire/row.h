@@ -183,7 +183,8 @@ enum tl_err queue_item_decode(struct bytes source, struct queue_item *out_item);
  * of ENV_KEY_META. */
 #define GROUP_STATE_FORMAT 1u
 #define GROUP_STATE_CONF_BYTES_MAX 32768u
-#define GROUP_STATE_BYTES_MAX (256u + GROUP_STATE_CONF_BYTES_MAX)
+#define READ_ONLY_MESSAGE_BYTES_MAX 200u
+#define GROUP_STATE_BYTES_MAX (256u + READ_ONLY_MESSAGE_BYTES_MAX + GROUP_STATE_CONF_BYTES_MAX)
 struct group_state {
     raft_index index; /* index of the last applied entry */
     raft_term term;
@@ -212,7 +213,16 @@ struct group_state {
     struct hash128 versions_digest;
     uint64_t clock_us;     /* the time of a new version, from the stamps of the leaders */
     uint64_t sweep_due_us; /* the clock_us from which on a sweep has work, or 0 */
+    /* These three fields are 0 below FORMATS_READ_ONLY. */
+    bool is_read_only;
+    uint8_t message_bytes; /* 0 unless is_read_only */
+    uint8_t message[READ_ONLY_MESSAGE_BYTES_MAX];
 };
+/* Returns what the operator has told the clients of a read-only group. */
+static inline struct bytes group_state_message(const struct group_state *state)
+{
+    return bytes_make(state->message, state->message_bytes);
+}
 static inline uint64_t group_state_records_count(const struct group_state *state)
 {
     return state->records_next - state->records_first - state->record_holes_count;

@@ -11,6 +11,7 @@
 #define TL_VERSIONS_H
 
 #include "trilith/wire/command.h"
+#include "trilith/wire/formats.h"
 
 #define VERSIONS_COUNT_MIN 2u /* the limits of the versions that a rule keeps of one key */
 #define VERSIONS_COUNT_MAX 100u
@@ -25,6 +26,7 @@
 enum versions_item {
     VERSIONS_NONE = 0, /* stands for the rows of users where an item is selected */
     VERSIONS_RULES = 'c',
+    VERSIONS_PURGES = 'h',
     VERSIONS_INDEX = 'i',
     VERSIONS_VALUE = 'v',
 };
@@ -33,15 +35,20 @@ enum versions_item {
 struct versions_key {
     enum versions_item item;
     uint64_t revision; /* only for VERSIONS_VALUE */
-    struct bytes key;  /* the user's key; ignored for VERSIONS_RULES */
+    struct bytes key;  /* the user's key; ignored for VERSIONS_RULES and VERSIONS_PURGES */
 };
 /* Returns the env key of an item, or with VERSIONS_NONE that of the key's row. */
 struct bytes versions_key_make(struct versions_key key, uint8_t space[ENV_KEY_BYTES_MAX]);
 /* Parses an env key from untrusted bytes. Returns false if it is not that of an item. */
 bool versions_key_parse(struct bytes env_key, struct versions_key *out_key);
 
-/* Returns whether an item is intact and decodes. Accepts untrusted bytes. */
-bool versions_item_is_valid(struct bytes env_key, struct bytes row);
+/* Returns the lowest format version that has the item, or FORMATS_NONE unless the item is intact
+ * and decodes. Accepts untrusted bytes. */
+uint8_t versions_item_format(struct bytes env_key, struct bytes row);
+static inline bool versions_item_is_valid(struct bytes env_key, struct bytes row)
+{
+    return versions_item_format(env_key, row) != FORMATS_NONE;
+}
 
 /* ---- the index of a key ---- */
 
@@ -63,7 +70,19 @@ struct version {
     bool is_purged;
     bool is_adopted; /* true if a sweep has found the key so; the change is older than time_us */
     struct bytes author;
+    /* The last later write that has changed nothing; its revision is 0 if there is none. */
+    struct version_repeat {
+        uint64_t revision;
+        uint64_t time_us;
+        struct bytes author;
+    } repeat;
 };
+
+/* Returns the revision that the key had at the end of this version. */
+static inline uint64_t version_last_revision(const struct version *version)
+{
+    return TL_MAX(version->revision, version->repeat.revision);
+}
 
 static inline bool version_is_deletion(const struct version *version)
 {
@@ -82,7 +101,10 @@ struct version_index {
 
 /* Returns whether the index has a version with this revision whose value is kept. */
 bool version_index_has_value(const struct version_index *index, uint64_t revision);
-/* Returns the index as the row of an item, in a new buf. time_us is the entry's log time. */
+/* Returns the version that was repeated at or after this revision, and began before it, or NULL. */
+const struct version *version_index_find_repeated(const struct version_index *index,
+                                                  uint64_t revision);
+/* Returns the index as the row of an item, in a new buf. time_us is a log time. */
 struct buf *version_index_encode(const struct version_index *index, struct bytes env_key,
                                  uint64_t time_us);
 /* Decodes the value of that row from untrusted bytes. Returns false if it is malformed. */
@@ -155,5 +177,36 @@ enum rule_conflict {
     RULE_IS_BEING_REMOVED = 2,
     RULES_ARE_FULL = 3
 };
+
+/* ---- purges ----
+ *
+ * A group stores the ranges that it has purged in one item. The history keeps its events, which
+ * differ between replicas and travel between them, but its readers get no value that was replaced
+ * or deleted before a purge of its key. */
+
+#define PURGES_MAX 64u
+
+struct purge {
+    uint64_t revision;  /* the group's revision at the purge */
+    struct bytes start; /* inclusive */
+    struct bytes end;   /* exclusive; empty for no bound */
+};
+
+struct purges {
+    raft_index index; /* the entry of the last purge; 0 if there was none */
+    uint32_t count;
+    struct purge all[PURGES_MAX]; /* from old to new */
+};
+
+/* Adds a purge, and drops those whose ranges it contains. If the list is full, the oldest two
+ * become one, which also covers the keys between them. */
+void purges_add(struct purges *purges, struct purge purge, raft_index index);
+/* Returns the revision of the key's last purge, or 0 if that is below `revision`. */
+uint64_t purges_find(const struct purges *purges, struct bytes key, uint64_t revision);
+
+/* Returns the purges as the row of their item, in a new buf. */
+struct buf *purges_encode(const struct purges *purges, uint64_t time_us);
+/* Decodes the value of that row from untrusted bytes. Returns false if it is malformed. */
+[[nodiscard]] bool purges_decode(struct bytes value, struct purges *out_purges);
 
 #endif

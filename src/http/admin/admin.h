@@ -100,6 +100,7 @@ void reshard_serve(struct exchange *exchange);
 void pause_replacement_serve(struct exchange *exchange);
 void drain_serve(struct exchange *exchange);
 void leader_serve(struct exchange *exchange);
+void read_only_serve(struct exchange *exchange);
 void upgrade_serve(struct exchange *exchange);
 void scrub_serve(struct exchange *exchange);
 void defrag_serve(struct exchange *exchange);

@@ -14,7 +14,6 @@
 
 #include <jansson.h>
 
-#include "trilith/wire/formats.h"
 #include "trilith/wire/tablet.h"
 
 /* A parsed restore request. */
@@ -213,6 +212,10 @@ void restore_begin_serve(struct exchange *exchange)
 static void on_loaded(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
 {
     if (!exchange_expect_ok(exchange, err)) return;
+    if (result->status == KV_READ_ONLY) {
+        respond_failure(exchange, failure_of_result(exchange, result));
+        return;
+    }
     json_t *root = json_object();
     json_put_bool(root, "loaded", result->status == KV_CREATED);
     respond_document(exchange, 200, root);
@@ -223,7 +226,7 @@ static void run_rows(struct exchange *exchange)
     if (!require_running(exchange)) return;
     struct command command = {
         .type = COMMAND_LOAD,
-        .format = step_of(exchange)->traits.has_versions ? FORMATS_AUTHORS : 0,
+        .format = step_of(exchange)->traits.format,
         .is_timed = step_of(exchange)->traits.is_timed,
         .has_records = step_of(exchange)->traits.has_records,
         .condition_revision = node_unwritten_revision(exchange->server->node),

@@ -73,7 +73,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     } else if (result->status == KV_CONDITION_FAILED) {
         respond_condition_failed(exchange, result->revision);
     } else if (failure_of_outcome(result->status) != NULL) {
-        respond_failure(exchange, failure_of_outcome(result->status));
+        respond_failure(exchange, failure_of_result(exchange, result));
     } else {
         respond_etag(exchange, result->revision);
         respond_empty(exchange, 204);

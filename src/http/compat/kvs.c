@@ -203,7 +203,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
 
     /* The ETag comes first, because the response to a failed condition has it too. */
     if (result->revision != 0) respond_etag(exchange, result->revision);
-    const struct failure *failure = failure_of_outcome(result->status);
+    const struct failure *failure = failure_of_result(exchange, result);
     if (failure != NULL) {
         fail(exchange, failure);
         return;

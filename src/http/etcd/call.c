@@ -220,6 +220,22 @@ static void count_end(struct exchange *exchange, enum grpc_code code)
 
 /* ---- responses ---- */
 
+/* Converts the content of a JSON string, which has no control characters, to the percent-encoding
+ * of gRPC. */
+static struct bytes encode_message(struct exchange *exchange, const char *message)
+{
+    struct text text = text_make(exchange->pool, strlen(message) + 1);
+    for (const uint8_t *at = (const uint8_t *)message; *at != '\0'; at++) {
+        if (*at == '\\' && at[1] != '\0') at++;
+        if (*at == '%' || *at > '~') {
+            text_printf(&text, "%%%02X", *at);
+        } else {
+            text_add(&text, bytes_make(at, 1));
+        }
+    }
+    return text_bytes(&text);
+}
+
 const struct http_field *call_conclude(struct exchange *exchange, struct etcd_error error,
                                        uint32_t *out_count)
 {
@@ -236,8 +252,11 @@ const struct http_field *call_conclude(struct exchange *exchange, struct etcd_er
 
     struct http_field *fields = exchange_alloc(exchange, 2 * sizeof *fields);
     fields[0] = (struct http_field){bytes_of("grpc-status"), bytes_of(codes[error.code])};
-    fields[1] = (struct http_field){bytes_of("grpc-message"), bytes_of(error.text)};
-    *out_count = error.code == GRPC_OK ? 1 : 2;
+    *out_count = 1;
+    if (error.code != GRPC_OK) {
+        fields[(*out_count)++] =
+            (struct http_field){bytes_of("grpc-message"), encode_message(exchange, error.text)};
+    }
     return fields;
 }
 
@@ -366,6 +385,10 @@ static void on_exchange_written(struct exchange *exchange, enum tl_err err,
     struct etcd_call *call = call_of(exchange);
     if (err != TL_OK) {
         call_fail_with(call, err);
+    } else if (result->status == KV_READ_ONLY) {
+        struct failure failure = *failure_of_result(exchange, result);
+        failure.is_unknown = call->has_written;
+        etcd_respond_failure(exchange, &failure);
     } else if (result->status == KV_NO_LEASE || result->status == KV_NOT_OWNER) {
         call_fail(call, result->status == KV_NO_LEASE ? ETCD_NO_LEASE : ETCD_DENIED);
     } else {

@@ -230,6 +230,8 @@ static void on_key_put(struct contender *contender, enum tl_err err, const struc
         buf_release(partners);
     } else if (err != TL_OK) {
         fail_contender(queue, failure_of_err(err));
+    } else if (result->status == KV_READ_ONLY) {
+        fail_contender(queue, failure_of_result(queue->call->exchange, result));
     } else if (contender->ticket->revision == 0) {
         withdraw(queue->call->exchange);
         exchange_wait_end(queue->call->exchange);

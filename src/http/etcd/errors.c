@@ -100,7 +100,8 @@ struct etcd_error etcd_error_of_failure(const struct exchange *exchange,
                                         const struct failure *failure)
 {
     if (failure->is_unknown) return etcd_error_of(exchange, ETCD_UNKNOWN);
-    if (failure == failure_of_refusal(REFUSAL_NOT_ENABLED))
+    if (failure == failure_of_refusal(REFUSAL_NOT_ENABLED) ||
+        strcmp(failure->code, "read_only") == 0)
         return (struct etcd_error){GRPC_FAILED_PRECONDITION, failure->message};
 
     /* A Go client logs in before each stream, and repeats that only after this code. */

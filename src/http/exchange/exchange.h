@@ -941,6 +941,8 @@ void respond_on_sent(struct exchange *exchange);
 /* Adds the JSON of an error. `more` is empty, or contains further members and begins with a
  * comma. */
 void failure_add(struct text *text, const struct failure *failure, struct bytes more);
+/* Returns failure_of_outcome() of a result, with the message of a read-only cluster. */
+const struct failure *failure_of_result(struct exchange *exchange, const struct kv_result *result);
 /* Responds with the JSON of an error, and with Retry-After if the client should try again. */
 void respond_failure(struct exchange *exchange, const struct failure *failure);
 /* Like respond_failure(), with the additional member `name`. */

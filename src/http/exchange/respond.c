@@ -386,6 +386,21 @@ static void respond_failure_and(struct exchange *exchange, const struct failure 
     respond_json(exchange, failure->status, &text);
 }
 
+const struct failure *failure_of_result(struct exchange *exchange, const struct kv_result *result)
+{
+    const struct failure *failure = failure_of_outcome(result->status);
+    if (result->status != KV_READ_ONLY || result->results.count == 0) return failure;
+
+    struct text text = text_make(exchange->pool, FAILURE_BODY_BYTES);
+    text_printf(&text, "%s: ", failure->message);
+    text_add_json(&text, result->results);
+    text_add(&text, bytes_make("", 1));
+    struct failure *told = exchange_alloc(exchange, sizeof *told);
+    *told = *failure;
+    told->message = (const char *)text_bytes(&text).data;
+    return told;
+}
+
 void respond_failure(struct exchange *exchange, const struct failure *failure)
 {
     if (exchange->has_tablet && failure == failure_of_err(TL_ERR_LOCKED)) {

@@ -35,7 +35,7 @@ static void on_write_done(struct node_write *write, enum tl_err err, const struc
     buf_release(first_try);
     if (is_sent_again) return;
 
-    exchange->is_tentative = err == TL_OK && write->is_tentative;
+    exchange->is_tentative = err == TL_OK && write->is_tentative && result->status != KV_READ_ONLY;
     if (err == TL_OK && !write->is_tentative) { /* a tentative write is not in the log yet */
         exchange_set_position(exchange, result->group_revision, result->time_us);
         uint64_t *written_us = &exchange->server->written_time_us;

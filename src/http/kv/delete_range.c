@@ -34,7 +34,7 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
 {
     struct range_deletion *deletion = exchange->handler_state;
     const struct failure *failure =
-        err != TL_OK ? failure_of_err(err) : failure_of_outcome(result->status);
+        err != TL_OK ? failure_of_err(err) : failure_of_result(exchange, result);
 
     /* The code session_copied promises that nothing was executed, and permits a repeat. */
     static const struct failure overtaken = {

@@ -43,7 +43,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
         respond_condition_failed(exchange, result->revision);
         return;
     }
-    const struct failure *failure = failure_of_outcome(result->status);
+    const struct failure *failure = failure_of_result(exchange, result);
     if (failure != NULL) {
         respond_failure(exchange, failure);
         return;

@@ -30,7 +30,7 @@ static struct text begin_response(struct exchange *exchange, uint64_t id)
 static void on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
 {
     const struct failure *failure =
-        err != TL_OK ? failure_of_err(err) : failure_of_outcome(result->status);
+        err != TL_OK ? failure_of_err(err) : failure_of_result(exchange, result);
     if (failure != NULL) {
         respond_failure(exchange, failure);
         return;

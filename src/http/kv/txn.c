@@ -229,7 +229,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
 {
     if (!exchange_expect_ok(exchange, err)) return;
     if (!kv_status_is_recorded(result->status)) {
-        respond_failure(exchange, failure_of_outcome(result->status));
+        respond_failure(exchange, failure_of_result(exchange, result));
         return;
     }
     if (result->status == KV_TXN_TOO_LARGE && result->failed_position == TXN_FAILED_IN_CONDITIONS) {

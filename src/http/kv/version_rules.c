@@ -13,7 +13,8 @@
 
 struct rules_request {
     struct bytes prefix;
-    struct command command; /* the command for each group, in a PUT or POST */
+    struct version_rule rule; /* the rule of a PUT; deleted_for_s is 0 until it is known */
+    struct command command;   /* the command for each group, in a PUT or POST */
     uint8_t settings[RULE_SETTINGS_BYTES];
     raft_group group;                   /* the group that gets the command */
     struct bytes values[TABLETS_COUNT]; /* the encoded rules of each group; empty without rules */
@@ -141,18 +142,48 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     }
 }
 
+static void write_rule(struct exchange *exchange)
+{
+    struct rules_request *request = request_of(exchange);
+    if (request->rule.deleted_for_s == 0) request->rule.deleted_for_s = DELETED_FOR_S_DEFAULT;
+    request->command = command_of_rule(&request->rule, request->settings);
+    exchange_write_group_once(exchange, request->group, &request->command, on_written);
+}
+
+/* Lets a rule keep its period if the request names none, because the default might shorten it. The
+ * first group decides, as in version_rules_merge(). */
+static void on_present_rules(struct exchange *exchange, enum tl_err err, uint32_t,
+                             const struct fetch_result *result)
+{
+    struct rules_request *request = request_of(exchange);
+    if (!exchange_expect_ok(exchange, err)) return;
+    struct reader rows = reader_make(result->rows);
+    struct bytes key;
+    struct row_view row;
+    struct version_rules rules = {};
+    if (fetch_row_next(&rows, &key, &row.header, &row.content_type, &row.value) &&
+        !version_rules_decode(row.value, &rules)) {
+        respond_failure(exchange, failure_of_err(TL_ERR_NEWER_FORMAT));
+        return;
+    }
+
+    uint32_t at = version_rules_find(&rules, request->prefix);
+    if (at < rules.count) request->rule.deleted_for_s = rules.all[at].deleted_for_s;
+    write_rule(exchange);
+}
+
 /* ---- requests ---- */
 
 enum { PARAM_PREFIX, PARAM_COUNT, PARAM_DELETED_FOR, PARAMS_COUNT };
 
-/* Sets the request's command. Responds with an error and returns false if a parameter is wrong. */
+/* Sets the request's rule. Responds with an error and returns false if a parameter is wrong. */
 static bool parse_rule(struct exchange *exchange, const struct query_param params[PARAMS_COUNT])
 {
     static const char counts[] = "an integer from 2 to 100, or 0 to remove the rule";
     static_assert(VERSIONS_COUNT_MIN == 2 && VERSIONS_COUNT_MAX == 100, "the message has both");
     struct rules_request *request = request_of(exchange);
     uint64_t count = 1; /* which is refused, because the parameter is required */
-    uint64_t deleted_for_s = DELETED_FOR_S_DEFAULT;
+    uint64_t deleted_for_s = 0;
     if (!exchange_parse_number(exchange, &params[PARAM_COUNT], 0, VERSIONS_COUNT_MAX, counts,
                                &count) ||
         !exchange_parse_number(exchange, &params[PARAM_DELETED_FOR], 1, DELETED_FOR_S_MAX,
@@ -169,10 +200,13 @@ static bool parse_rule(struct exchange *exchange, const struct query_param param
                         exchange_wrong_param(exchange, "prefix", "given, with at most 480 bytes"));
         return false;
     }
-    const struct version_rule rule = {.prefix = request->prefix,
-                                      .count = (uint32_t)count,
-                                      .deleted_for_s = (uint32_t)deleted_for_s};
-    request->command = command_of_rule(&rule, request->settings);
+    if (request->prefix.count == 0 && !exchange_has_flag(exchange, "trilith-all-keys")) {
+        respond_refusal(exchange, REFUSAL_RULE_ALL_KEYS);
+        return false;
+    }
+    request->rule = (struct version_rule){.prefix = request->prefix,
+                                          .count = (uint32_t)count,
+                                          .deleted_for_s = (uint32_t)deleted_for_s};
     return true;
 }
 
@@ -204,7 +238,12 @@ void version_rules_serve(struct exchange *exchange)
         respond_failure(exchange, failure_of_err(TL_ERR_STARTING));
     } else if (exchange->method == METHOD_GET) {
         list_rules(exchange);
-    } else {
+    } else if (!is_put) {
         exchange_write_group_once(exchange, request->group, &request->command, on_written);
+    } else if (request->rule.deleted_for_s == 0 && http_has_format_9(exchange->server)) {
+        const struct fetch fetch = {.kind = FETCH_RULES, .group = NODE_DATA_GROUP};
+        exchange_fetch(exchange, &fetch, 1, on_present_rules);
+    } else {
+        write_rule(exchange);
     }
 }

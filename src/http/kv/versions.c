@@ -14,7 +14,7 @@ static void add_author(struct text *text, const char *name, struct bytes author)
     (void)item_add_bytes(text, author); /* names are UTF-8 */
 }
 
-static void add_version(struct text *text, const struct version *version)
+static void add_version(struct text *text, const struct version *version, bool is_repeated)
 {
     static const char *const changes[] = {[VERSION_PUT] = "put",
                                           [VERSION_DELETE] = "delete",
@@ -31,7 +31,25 @@ static void add_version(struct text *text, const struct version *version)
     if (version->has_expiry) text_add_string(text, ",\"expires\":true");
     if (version->is_purged) text_add_string(text, ",\"purged\":true");
     if (version->is_adopted) text_add_string(text, ",\"adopted\":true");
+    if (version->repeat.revision != 0)
+        item_add_number(text, ",\"last_revision\":", version->repeat.revision);
+    if (is_repeated) text_add_string(text, ",\"repeated\":true");
     text_add_string(text, "}");
+}
+
+/* Lists the last write of a key if it has only repeated the newest version. Programs take the first
+ * revision of the list for that of the key. */
+static void add_repeat(struct text *text, const struct version *newest)
+{
+    if (newest->repeat.revision == 0) return;
+    const struct version write = {.revision = newest->repeat.revision,
+                                  .time_us = newest->repeat.time_us,
+                                  .author = newest->repeat.author,
+                                  .change = VERSION_PUT,
+                                  .value_bytes = newest->value_bytes,
+                                  .has_expiry = newest->has_expiry};
+    add_version(text, &write, true);
+    text_add_string(text, ",");
 }
 
 bool versions_add_index(struct text *text, struct bytes value)
@@ -44,14 +62,22 @@ bool versions_add_index(struct text *text, struct bytes value)
     add_author(text, ",\"purged_by\":", index.purged_by);
 
     text_add_string(text, ",\"versions\":[");
+    add_repeat(text, &index.versions[index.count - 1]);
     for (uint32_t i = index.count; i-- > 0;) {
-        add_version(text, &index.versions[i]);
+        add_version(text, &index.versions[i], false);
         text_add_string(text, i > 0 ? "," : "]");
     }
     return true;
 }
 
 /* ---- reads ---- */
+
+/* A write that has repeated a version has no value of its own. Its read therefore fails at first,
+ * and continues with the index, and then with the value of that version. */
+struct version_read {
+    struct fetch fetch;
+    uint64_t revision; /* the requested revision, or 0 for the index */
+};
 
 static void respond_index(struct exchange *exchange, struct bytes value)
 {
@@ -67,11 +93,40 @@ static void respond_index(struct exchange *exchange, struct bytes value)
 }
 
 static void on_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
+                       const struct fetch_result *result);
+
+static void fetch_item(struct exchange *exchange, enum versions_item item, uint64_t revision)
+{
+    struct version_read *read = exchange->handler_state;
+    read->fetch.item = item;
+    read->fetch.revision = revision;
+    exchange_fetch(exchange, &read->fetch, 1, on_fetched);
+}
+
+static void fetch_repeated(struct exchange *exchange, struct bytes index_value)
+{
+    const struct version_read *read = exchange->handler_state;
+    struct version_index index;
+    const struct version *version = version_index_decode(index_value, &index)
+                                        ? version_index_find_repeated(&index, read->revision)
+                                        : NULL;
+    if (version != NULL) {
+        fetch_item(exchange, VERSIONS_VALUE, version->revision);
+    } else {
+        respond_refusal(exchange, REFUSAL_VERSION_GONE);
+    }
+}
+
+static void on_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
                        const struct fetch_result *result)
 {
     (void)at;
-    const struct fetch *fetch = exchange->handler_state;
-    bool is_index = fetch->item == VERSIONS_INDEX;
+    const struct version_read *read = exchange->handler_state;
+    bool is_index = read->revision == 0;
+    if (err == TL_ERR_NOT_FOUND && !is_index && read->fetch.revision == read->revision) {
+        fetch_item(exchange, VERSIONS_INDEX, 0);
+        return;
+    }
     if (err == TL_ERR_NOT_FOUND) {
         respond_refusal(exchange, is_index ? REFUSAL_NO_VERSIONS : REFUSAL_VERSION_GONE);
         return;
@@ -85,7 +140,10 @@ static void on_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
     TL_ASSERT(has_row); /* fetch_is_served() has checked the reply of a peer */
     if (is_index) {
         respond_index(exchange, row.value);
+    } else if (read->fetch.item == VERSIONS_INDEX) {
+        fetch_repeated(exchange, row.value);
     } else if (exchange_reserve(exchange, row.value.count)) {
+        row.header.revision = read->revision;
         kv_respond_row(exchange, &row);
     } else {
         respond_failure(exchange, failure_of_err(TL_ERR_FULL));
@@ -94,17 +152,17 @@ static void on_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
 
 static void serve_get(struct exchange *exchange, const struct query_param *revision)
 {
-    struct fetch *fetch = exchange_create_state(exchange, sizeof *fetch);
-    *fetch = (struct fetch){.kind = FETCH_ROW,
-                            .group = node_group_of_key(exchange->server->node, exchange->key),
-                            .key = exchange->key,
-                            .item = revision->is_present ? VERSIONS_VALUE : VERSIONS_INDEX};
-    if (!exchange_parse_number(exchange, revision, 1, UINT64_MAX, "a revision", &fetch->revision) ||
+    struct version_read *read = exchange_create_state(exchange, sizeof *read);
+    *read = (struct version_read){
+        .fetch = {.kind = FETCH_ROW,
+                  .group = node_group_of_key(exchange->server->node, exchange->key),
+                  .key = exchange->key}};
+    if (!exchange_parse_number(exchange, revision, 1, UINT64_MAX, "a revision", &read->revision) ||
         !exchange_authorize_key(exchange, RIGHT_READ)) {
         return;
     }
     if (http_has_format_9(exchange->server)) {
-        exchange_fetch(exchange, fetch, 1, on_fetched);
+        fetch_item(exchange, read->revision != 0 ? VERSIONS_VALUE : VERSIONS_INDEX, read->revision);
     } else {
         on_fetched(exchange, TL_ERR_NOT_FOUND, 0, NULL);
     }
@@ -112,19 +170,20 @@ static void serve_get(struct exchange *exchange, const struct query_param *revis
 
 /* ---- purges ---- */
 
-struct purge {
+struct purging {
     struct event_filter bounds;
     struct key_copy next;
     raft_group group;
     raft_group last_group;
     uint64_t purged_count;
+    bool hides_history; /* true if all steps have a format that hides the values of the history */
 };
 
 static void start_step(struct exchange *exchange, struct bytes start);
 
 static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
 {
-    struct purge *purge = exchange->handler_state;
+    struct purging *purge = exchange->handler_state;
     exchange->has_position = false;
     exchange->response_fields_count = 0;
     exchange->deadline_ns = 0; /* each step has a timeout of its own */
@@ -144,14 +203,14 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
     } else {
         struct text text = text_make(exchange->pool, 48);
         item_add_number(&text, "{\"purged\":", purge->purged_count);
-        text_add_string(&text, "}");
+        text_add_string(&text, purge->hides_history ? ",\"hidden\":true}" : "}");
         respond_json(exchange, 200, &text);
     }
 }
 
 static void start_step(struct exchange *exchange, struct bytes start)
 {
-    const struct purge *purge = exchange->handler_state;
+    const struct purging *purge = exchange->handler_state;
     struct command command = {.type = COMMAND_PURGE, .key = start, .value = purge->bounds.end};
     exchange_write_group_once(exchange, purge->group, &command, on_step);
 }
@@ -159,9 +218,11 @@ static void start_step(struct exchange *exchange, struct bytes start)
 /* Purges the versions of the exchange's key, or if that is empty, those of the prefix. */
 static void serve_purge(struct exchange *exchange, struct bytes prefix)
 {
-    struct purge *purge = exchange_create_state(exchange, sizeof *purge);
-    *purge = (struct purge){.group = NODE_DATA_GROUP,
-                            .last_group = http_data_groups_count(exchange->server)};
+    struct purging *purge = exchange_create_state(exchange, sizeof *purge);
+    *purge =
+        (struct purging){.group = NODE_DATA_GROUP,
+                         .last_group = http_data_groups_count(exchange->server),
+                         .hides_history = node_formats(exchange->server->node) >= FORMATS_PURGES};
     uint8_t *space = exchange_alloc(exchange, exchange->key.count + prefix.count + 1);
     if (exchange->key.count > 0) {
         event_filter_set_key(&purge->bounds, exchange->key, space);

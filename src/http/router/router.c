@@ -80,6 +80,7 @@ static const struct route routes[] = {
     {"/v1/cluster/drains/", true, FAMILY_CLUSTER, NEED_ADMIN, drain_serve},
     {"/v1/cluster/reshard", false, FAMILY_CLUSTER, NEED_ADMIN, reshard_serve},
     {"/v1/cluster/pause-replacement", false, FAMILY_CLUSTER, NEED_ADMIN, pause_replacement_serve},
+    {"/v1/cluster/read-only", false, FAMILY_CLUSTER, NEED_ADMIN, read_only_serve},
     {"/v1/cluster/upgrade", false, FAMILY_CLUSTER, NEED_ADMIN, upgrade_serve},
     {"/v1/scrub", false, FAMILY_CLUSTER, NEED_ADMIN, scrub_serve},
     {"/v1/defrag", false, FAMILY_CLUSTER, NEED_ADMIN, defrag_serve},

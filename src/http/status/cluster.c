@@ -112,6 +112,7 @@ static void put_group(json_t *array, const struct http_server *server,
     json_put_u64(group, "commit", raft->commit);
     json_put_u64(group, "applied", raft->applied);
     json_put_bool(group, "filled", status.is_filled);
+    json_put_read_only(group, &status.state);
 
     json_put_addresses(group, "voters", server, raft->conf.voters, raft->conf.voters_count);
     if (!is_brief || id != 0 || raft->role == RAFT_LEADER) {

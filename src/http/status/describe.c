@@ -282,11 +282,19 @@ void describe_queues(const struct http_server *server, const struct node_status 
     json_put_u64(queues, "connections", server->connections_count);
 }
 
+void json_put_read_only(struct json_t *group, const struct group_state *state)
+{
+    char message[READ_ONLY_MESSAGE_BYTES_MAX + 1] = {};
+    memcpy(message, state->message, state->message_bytes);
+    json_put_string(group, "read_only", state->is_read_only ? message : NULL);
+}
+
 void json_put_tentative(struct json_t *root, const struct http_server *server,
                         const struct node_status *node)
 {
     const struct node_metrics *metrics = node_get_metrics(server->node);
     json_t *tentative = json_put_object(root, "tentative");
+    json_put_bool(tentative, "enabled", node->has_tentative_writes);
     json_put_u64(tentative, "writes", node->tentative_count);
     json_put_u64(tentative, "bytes", node->tentative_bytes);
     json_put_u64(tentative, "committed", metrics->tentative_committed_count);

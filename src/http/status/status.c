@@ -153,6 +153,7 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_u64(group, "intent_age_ms", status->intent_age_ms);
     json_put_u64(group, "commit_records", status->state.commits_count);
     json_put_u64(group, "history_first", status->history_first);
+    json_put_u64(group, "purged_revision", status->purged_revision);
     json_put_bool(group, "backfilling", status->is_backfilling);
     json_put_digests(group, server, status);
     json_put_u64(group, "idempotency_records", group_state_records_count(&status->state));
@@ -169,6 +170,7 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_bool(group, "refuses_entries", status->is_log_full);
     json_put_u64(group, "format_version", status->state.formats);
     json_put_u64(group, "replay_left", status->replay_left);
+    json_put_read_only(group, &status->state);
 }
 
 static void put_cross_tablet(json_t *root, const struct node_metrics *metrics)

@@ -56,6 +56,8 @@ const char *describe_digests(enum node_digests digests);
 /* Adds the results of comparing a group's digests, as `digests`, `differs_at` and `differing`. */
 void json_put_digests(struct json_t *group, const struct http_server *server,
                       const struct node_group_status *status);
+/* Adds `read_only`, which is the message of a read-only group, and otherwise null. */
+void json_put_read_only(struct json_t *group, const struct group_state *state);
 void json_put_u64(struct json_t *object, const char *name, uint64_t value);
 void json_put_i64(struct json_t *object, const char *name, int64_t value);
 void json_put_bool(struct json_t *object, const char *name, bool value);

@@ -106,6 +106,7 @@ const struct failure *failure_of_outcome(enum kv_status status)
             {409, "session_copied",
              "another process has used this Trilith-Sequence; repeat the write in a new session",
              false},
+        [KV_READ_ONLY] = {409, "read_only", "the cluster is read-only", false},
         [KV_TXN_TOO_LARGE] = {413, "txn_too_large",
                               "the transaction would write and return more than 4 MiB", false},
         [KV_NO_LEASE] = {404, "no_lease", "the lease does not exist, has expired or was revoked",

@@ -187,8 +187,8 @@ struct failure {
     X(REFUSAL_WRONG_CLUSTER, 410, "wrong_cluster",                                                 \
       "the position belongs to another cluster; read the keys again at a new position")            \
     X(REFUSAL_COMPACTED, 410, "compacted",                                                         \
-      "the history no longer has the changes after the position; read the keys again at a new "    \
-      "position")                                                                                  \
+      "the history no longer has the changes after the position, or their values were purged; "    \
+      "read the keys again at a new position")                                                     \
     X(REFUSAL_BODY, 400, "bad_request", "this request must not have a body")                       \
     X(REFUSAL_CONSISTENCY, 400, "bad_request",                                                     \
       "the consistency must be linearizable, causal or local, and be given only once")             \
@@ -221,6 +221,11 @@ struct failure {
       "the body must be a JSON object with one field, shards (a positive integer)")                \
     X(REFUSAL_PAUSE, 400, "bad_request",                                                           \
       "the body must be a JSON object with one field, seconds (an integer from 0 to 2592000)")     \
+    X(REFUSAL_READ_ONLY_BODY, 400, "bad_request",                                                  \
+      "the body must be a JSON object with read_only (true or false), and with true may have a "   \
+      "message (one line of at most 200 bytes)")                                                   \
+    X(REFUSAL_RULE_ALL_KEYS, 400, "bad_request",                                                   \
+      "an empty prefix covers all keys, which requires the header Trilith-All-Keys: true")         \
     X(REFUSAL_GROUP, 404, "no_group", "this node has no such group")                               \
     X(REFUSAL_ADDRESS, 400, "bad_request", "the address must be HOST:PORT or HOST:PORT/PEERPORT")  \
     X(REFUSAL_NO_MEMBER, 404, "unknown_member", "no member has this address")                      \

@@ -556,8 +556,9 @@ static enum placement_verdict plan_pause(struct node_change *change, struct plac
 {
     TL_ASSERT(change->pause_s <= NODE_PAUSE_S_MAX);
     const struct node *node = change->node;
-    uint64_t until_us =
-        change->pause_s > 0 ? node_clock_us(node) + change->pause_s * 1000000ull : 0;
+    uint64_t until_us = change->pause_s > 0 ? node_steady_us(node, node_clock_us(node)) +
+                                                  change->pause_s * 1000000ull
+                                            : 0;
     if (until_us == next->paused_until_us) return PLACEMENT_SAME;
     next->paused_until_us = until_us;
     next->epoch++;

@@ -30,7 +30,8 @@
 
 bool node_replacement_is_paused(const struct node *node)
 {
-    return node->placement != NULL && node_clock_us(node) < node->placement->paused_until_us;
+    return node->placement != NULL &&
+           node_steady_us(node, node_clock_us(node)) < node->placement->paused_until_us;
 }
 
 static bool has_wanted_replica(const struct placement *placement, raft_id store)
@@ -110,7 +111,8 @@ static void predict(const struct member_outlook *present, uint64_t ahead_ns,
                     struct heal_outlook *out_outlook)
 {
     const struct node *node = present->node;
-    bool is_paused = node_clock_us(node) + ahead_ns / 1000 < node->placement->paused_until_us;
+    uint64_t clock_us = node_steady_us(node, node_clock_us(node));
+    bool is_paused = clock_us + ahead_ns / 1000 < node->placement->paused_until_us;
     *out_outlook = (struct heal_outlook){
         .plan = &present->plan,
         .moves_replicas = replaces_members(node) && !is_paused,

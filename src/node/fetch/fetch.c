@@ -34,6 +34,9 @@
  * Otherwise the read index shows whether the revision exists. Like a fetch of events, it tries the
  * other replicas before it fails with TL_ERR_COMPACTED.
  *
+ * Neither kind may get a purged value from a replica that lags. So a replica serves its history
+ * only once it has caught up after its start, and a reply that predates a known purge is ignored.
+ *
  * Invariants, checked by fetch_check() when a fetch enters a state and when it ends:
  *   1. a fetch that was sent to a peer is in fetches.slots, where the reply finds it by request id.
  *   2. a fetch from a peer is never forwarded to a third node.
@@ -252,6 +255,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->retry_ns = 0;
     fetch->compacted_count = 0;
     fetch->is_compacted_here = false;
+    fetch->purge_index = 0;
     fetch->was_below_history = is_below_history(node, fetch);
     fetch->was_locked = false;
     fetch->has_read_index = false;
@@ -541,7 +545,7 @@ static bool has_events_here(const struct node *node, const struct node_fetch *fe
     const struct fetch *asked = &fetch->query;
     const struct node_group *group = node_find_group(node, asked->group);
     if (fetch->is_compacted_here || node_history(node, asked->group) == NULL) return false;
-    return group->state.group.revision > asked->position;
+    return node_group_has_caught_up(group) && group->state.group.revision > asked->position;
 }
 
 static bool is_compacted_everywhere(struct node *node, const struct node_fetch *fetch)
@@ -708,6 +712,7 @@ static enum tl_err step_events(struct node *node, struct node_fetch *fetch, uint
     struct node_group *group = node_find_group(node, fetch->query.group);
     if (fetch->state == FETCH_READY) {
         enum tl_err err = node_group_fetch_events(group, &fetch->query, out_result);
+        if (err == TL_ERR_BUSY) make_ready(node, fetch);
         if (err != TL_ERR_COMPACTED || !proof_begin(group, fetch)) return err;
         fetch->proof_timeout_ns = fetch->deadline_ns - TL_MIN(fetch->deadline_ns, node->now_ns);
         make_ready(node, fetch);
@@ -904,6 +909,22 @@ void node_fetches_step(struct node *node)
     node->requests.check_ns = TL_MIN(node->requests.check_ns, node->fetches.check_ns);
 }
 
+/* Returns the index of the last purge that the local replica has applied, or 0. */
+static raft_index purge_index_here(const struct node *node, raft_group id)
+{
+    const struct node_group *group = node_find_group(node, id);
+    if (group == NULL || group->state.history == NULL) return 0;
+    return history_purges(group->state.history)->index;
+}
+
+/* Returns whether a peer's result may have values from its history that are known to be purged. */
+static bool predates_purge(const struct node *node, const struct node_fetch *fetch,
+                           const struct fetch_result *result)
+{
+    if (result->rows.count == 0 || (!fetch->query.is_at && !result->has_events)) return false;
+    return result->applied < TL_MAX(fetch->purge_index, purge_index_here(node, fetch->query.group));
+}
+
 enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes payload)
 {
     struct fetch_reply reply;
@@ -916,6 +937,10 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
     if (fetch->asked != peer) return TL_ERR_INVALID;
     TL_ASSERT(fetch->state == FETCH_ASKED);
     if (reply.err == TL_OK && !fetch_is_served(&fetch->query, &reply.result)) return TL_ERR_INVALID;
+
+    fetch->purge_index = TL_MAX(fetch->purge_index, reply.purge_index);
+    if (reply.err == TL_OK && predates_purge(node, fetch, &reply.result))
+        reply.err = TL_ERR_COMPACTED;
 
     if (reply.err == TL_OK || (reply.err == TL_ERR_NOT_FOUND && fetch->query.kind == FETCH_ROW)) {
         struct node_group *group = node_find_group(node, fetch->query.group);
@@ -961,16 +986,13 @@ static uint32_t *count_of(struct node *node, raft_id peer)
     return &node->fetches.inbound[free_place].count;
 }
 
-static void reply(struct node *node, raft_id peer, uint64_t request_id, enum tl_err err,
-                  const struct fetch_result *result)
+static void send_reply(struct node *node, raft_id peer, struct fetch_reply reply)
 {
-    TL_ASSERT(err != TL_OK || result != NULL);
     if (node->is_failed) return;
-    struct fetch_reply reply = {.request_id = request_id, .err = err};
-    if (result != NULL) reply.result = *result;
     node->metrics.frames_sent_count++;
     struct buf *frame = fetch_reply_encode(&reply);
-    if (node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, frame) || err != TL_OK) return;
+    if (node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, frame) || reply.err != TL_OK)
+        return;
     /* The send queue is too full for the result, but a short error reply may still fit. If the send
      * has failed because the connection is lost, the peer detects that itself. */
     reply.err = TL_ERR_FULL;
@@ -990,7 +1012,12 @@ static void on_inbound_done(struct node_fetch *fetch, enum tl_err err,
                             const struct fetch_result *result)
 {
     struct inbound_fetch *inbound = inbound_of(fetch);
-    reply(inbound->node, inbound->peer, inbound->peer_request_id, err, result);
+    TL_ASSERT(err != TL_OK || result != NULL);
+    struct fetch_reply reply = {.request_id = inbound->peer_request_id, .err = err};
+    if (result != NULL) reply.result = *result;
+    if (err == TL_ERR_COMPACTED)
+        reply.purge_index = purge_index_here(inbound->node, fetch->query.group);
+    send_reply(inbound->node, inbound->peer, reply);
     destroy_inbound(inbound);
 }
 
@@ -1000,7 +1027,8 @@ enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload)
     enum tl_err err = fetch_decode(payload, &fetch);
     if (err != TL_OK) return err;
     if (fetch.group > TABLETS_COUNT) {
-        reply(node, peer, fetch.request_id, TL_ERR_NOT_LEADER, NULL);
+        send_reply(node, peer,
+                   (struct fetch_reply){.request_id = fetch.request_id, .err = TL_ERR_NOT_LEADER});
         return TL_OK;
     }
 
@@ -1009,7 +1037,8 @@ enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload)
     bool is_exempt = fetch.tenant != 0 &&
                      node->requests.tenants.loads[fetch.tenant].count < PEER_FETCHES_MAX / 4;
     if (count == NULL || (*count >= PEER_FETCHES_MAX && !is_exempt)) {
-        reply(node, peer, fetch.request_id, TL_ERR_FULL, NULL);
+        send_reply(node, peer,
+                   (struct fetch_reply){.request_id = fetch.request_id, .err = TL_ERR_FULL});
         return TL_OK;
     }
 

@@ -127,7 +127,7 @@ void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetc
 enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch, uint64_t limit_ns,
                              struct fetch_result *out_result, bool *out_is_done);
 /* Reads the requested watch events (changes of keys) from the replica's history of recent changes,
- * which must exist. Returns the same errors as history_read(). */
+ * which must exist. Returns the errors of history_read(), or TL_ERR_BUSY to be called again. */
 enum tl_err node_group_fetch_events(struct node_group *group, const struct fetch *fetch,
                                     struct fetch_result *out_result);
 /* Reads one encoded row. Its lifetime and the errors are those of node_group_fetch(). */

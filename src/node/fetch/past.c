@@ -36,6 +36,7 @@ bool past_read_is_possible(const struct node_group *group, const struct node_fet
 {
     if (group == NULL || fetch->is_compacted_here || node_group_defers_reads(group)) return false;
     if (group->storage.views == NULL || node_history(group->node, group->id) == NULL) return false;
+    if (!node_group_has_caught_up(group)) return false;
     uint64_t revision = group->state.group.revision;
     const struct past_read *past = fetch->past;
     return revision >= (past != NULL ? past->scan.applied : fetch->query.position);

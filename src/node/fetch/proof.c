@@ -268,8 +268,10 @@ static enum tl_err rebuild_event(struct node_group *group, const struct node_fet
         return TL_ERR_NOT_FOUND;
     }
     if (filter.has_previous && header.version > 1) return TL_ERR_COMPACTED;
-    bool is_hidden = proof->found.replaced != 0 &&
-                     proof->found.replaced <= group->state.group.compacted_revision;
+    uint64_t replaced = proof->found.replaced;
+    bool is_hidden =
+        replaced != 0 && (replaced <= group->state.group.compacted_revision ||
+                          history_hides_previous(group->state.history, event.key, replaced));
     if (is_hidden && !filter.has_no_values) return TL_ERR_COMPACTED;
     if (fetch->query.is_probe) return TL_OK;
 

@@ -277,7 +277,9 @@ enum tl_err node_group_fetch_events(struct node_group *group, const struct fetch
     enum tl_err err = history_read(group->state.history, &filter, fetch->position, last, events,
                                    &out_result->revision, &checked_count);
     out_result->rows = buf_bytes(events);
-    return err;
+    bool is_indexing =
+        err == TL_OK && last > fetch->position && out_result->revision == fetch->position;
+    return is_indexing ? TL_ERR_BUSY : err;
 }
 
 enum tl_err node_group_get_row(struct node_group *group, struct bytes key, struct bytes *out_row)

@@ -199,7 +199,8 @@ static bool check_source(struct node *node, raft_group id)
     struct group_watches *watches = &node->watches.groups[id];
     const struct node_group *group = node_find_route(node, id);
     const struct received_report *report = &group->report;
-    bool has_history = node_history(node, id) != NULL && !group->replica.is_muted;
+    bool has_history = node_history(node, id) != NULL && !group->replica.is_muted &&
+                       node_group_has_caught_up(group);
     uint64_t age_ms = has_history ? node_group_age_ms(group) : UINT64_MAX;
     watches->is_local = age_ms < CURRENT_AGE_MS || (has_history && !node_is_sharded(node));
     if (!watches->is_local) node_pace_need(node, report->from);
@@ -404,9 +405,9 @@ static bool serve_part(struct node *node, struct watch_part *part)
     uint64_t last = applied_revision(node, part->group);
     uint64_t position = part->position;
     struct buf *events = node_reset_events(node);
+    uint32_t checked_count = 0;
     if (position < last) {
         node_note_history_read(node, part->group, position);
-        uint32_t checked_count;
         enum tl_err err = history_read(history, &part->watch->filter, position, last, events,
                                        &position, &checked_count);
         node->watches.work_left -= checked_count;
@@ -421,7 +422,7 @@ static bool serve_part(struct node *node, struct watch_part *part)
     part->position = position;
     if (may_be_idle) make_idle(node, part);
     advance(node, part, position, buf_bytes(events));
-    return has_moved || may_be_idle;
+    return has_moved || may_be_idle || checked_count > 0;
 }
 
 /* Serves the watch in the next of its Raft groups that may have undelivered events, in round-robin

@@ -66,6 +66,7 @@ void node_group_mark(struct node_group *group, enum table_marker cause, const ch
     group->core.replay_target = 0;
     group->condition.is_stalled = false;
     node_group_reduce_backlog(group, UINT64_MAX);
+    node_group_drop_effects(group, 1);
     group->transfer.retry_ns = 0;
     node->reports.sent_ns = 0;
     node->requests.has_new = true;

@@ -89,6 +89,7 @@ void node_group_count_entry(struct node_group *group, const struct buf *entry)
     if (!node_group_is_damaged(group)) { /* otherwise maintenance/repair.c keeps the space */
         group->log.backlog_bytes += entry->count;
         store->backlog_bytes += entry->count;
+        node_group_count_effect(group, entry);
     }
     /* Even the smallest write makes a flush copy a page. */
     node_expect_growth(group->node, node_space_for_entries(entry->count) + MEMTABLE_PAGE_BYTES);
@@ -105,7 +106,8 @@ void node_group_reduce_backlog(struct node_group *group, uint64_t bytes)
  * free page. A large value needs adjacent pages, and a reader may pin any page. */
 static uint64_t unflushed_bytes(const struct node *node)
 {
-    uint64_t bytes = node_space_for_entries(node->store.backlog_bytes);
+    uint64_t bytes =
+        node_space_for_entries(node->store.backlog_bytes + node_pending_effect_bytes(node));
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         if (!node_group_is_damaged(group)) bytes += views_unflushed_bytes(group->storage.views);

@@ -140,6 +140,21 @@ void node_member_wake(struct node *node);
 void node_member_wake_in(struct node *node, uint64_t delay_ns);
 void node_changes_wake(struct node *node);
 
+/* ---- effects.c ---- */
+/* Returns the largest effect of a command that is the next entry of the group's log. */
+uint64_t node_group_effect_bytes(struct node_group *group, const struct command *command);
+/* Counts such an effect against the free space. The entry replaces all later entries. */
+void node_group_charge_effect(struct node_group *group, raft_index index, raft_term term,
+                              enum command_type type, uint64_t bytes);
+/* Charges an entry that is appended to the log, unless that was done when it was proposed. */
+void node_group_count_effect(struct node_group *group, const struct buf *entry);
+/* Ends the charge of the entry that has just been applied, and notes its real effect. */
+void node_group_release_effect(struct node_group *group, const struct buf *entry);
+/* Returns the sum of all charges, and of the effects of all intents. */
+uint64_t node_pending_effect_bytes(const struct node *node);
+/* Ends the charges of the entries from `first` on, which will not be applied. */
+void node_group_drop_effects(struct node_group *group, raft_index first);
+
 /* ---- free_space.c ---- */
 /* Returns what remains of a limit, or 0 if it is exceeded. */
 static inline uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)

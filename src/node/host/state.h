@@ -110,6 +110,26 @@ struct group_suspicions {
     uint64_t paused_until_ns; /* the time before which a suspect table stays out of service */
 };
 
+#define EFFECT_CHARGES_MAX 32u
+
+/* What a replica's entries write beyond their own size (host/effects.c). */
+struct group_effects {
+    /* The largest effects of the entries that are not applied yet, in the order of the log. Each
+     * charge belongs to the entries up to its index. */
+    struct effect_charge {
+        raft_index index;
+        uint64_t bytes;
+    } charges[EFFECT_CHARGES_MAX];
+    uint32_t charges_count;
+    raft_index counted_index; /* the last entry that has been counted */
+    raft_term counted_term;
+    raft_index rule_index; /* the last of these entries that changes a rule of versions */
+    /* The last applied entry that has written much more than its size, and the most that any such
+     * entry has written. */
+    raft_index applied_index;
+    uint64_t applied_bytes_max;
+};
+
 /* The replica's log (host/core.c). */
 struct group_log {
     raft_index base_index;
@@ -119,6 +139,7 @@ struct group_log {
     /* the size of the entries that were appended since the log or the table was last opened,
      * replaced or truncated, and are not applied yet */
     uint64_t backlog_bytes;
+    struct group_effects effects;
     bool is_verifying;
     struct log_time time; /* the clock for the timestamps of entries that this node proposes */
     /* The log's last index and term at startup. */
@@ -164,7 +185,9 @@ struct node_store {
     uint64_t unmeasured_bytes; /* the growth of the files that was announced since then */
     uint64_t backlog_bytes;    /* the sum of log.backlog_bytes over all groups */
     uint64_t proposed_bytes;   /* the size of the writes that are proposed, but not appended yet */
-    bool is_disk_full;         /* true while node_set_disk_full() simulates a full disk */
+    uint64_t effect_bytes;     /* the sum of the charges in log.effects over all groups */
+    uint64_t applied_effect_bytes; /* the sum of the large effects that were applied so far */
+    bool is_disk_full;             /* true while node_set_disk_full() simulates a full disk */
 };
 
 /* The pool of jobs that read the log (host/host.c). */
@@ -334,6 +357,7 @@ struct node {
     struct node_reports reports;
     struct node_digest_state digests;
     struct node_space_log space_log;
+    struct node_clocks clocks;
 
     struct node_bootstrap bootstrap;
     struct node_membership membership;

@@ -30,7 +30,7 @@
 #define SEND_TIMEOUT_NS 5000000000ull
 /* The delay before a write is sent again if there is no leader or no reply. */
 #define RETRY_NS 50000000ull
-/* The delay before a write is sent again if its group has too many idempotency records. */
+/* The delay before a write is sent again if its group refuses it without a record. */
 #define RECORDS_FULL_RETRY_NS 1000000000ull
 
 /* Returns the queued write that is currently being sent to its group's leader. */
@@ -188,7 +188,7 @@ static void on_sent(struct node_write *write, enum tl_err err, const struct kv_r
         pause_group(node, RETRY_NS);
     } else if (err != TL_OK) {
         pause_unsent(node, RETRY_NS);
-    } else if (result->status == KV_TOO_MANY_RECORDS) {
+    } else if (result->status == KV_TOO_MANY_RECORDS || result->status == KV_READ_ONLY) {
         pause_group(node, RECORDS_FULL_RETRY_NS);
     } else {
         decide(&node->outbox, result->status, result->revision, result->index);
@@ -207,6 +207,10 @@ static void send_recorded(struct node *node)
     command.condition_revision = entry->revision;
     command.has_idempotency_key = true;
     command.idempotency_key = outbox_key(&node->store.id, entry->number);
+    if (node_formats(node) >= FORMATS_READ_ONLY) {
+        command_set_format(&command, node_formats(node), command.author);
+        command.is_tentative = true;
+    }
 
     outbox->stage = OUTBOX_SENT;
     outbox->write = (struct node_write){

@@ -7,6 +7,9 @@
 #define NODE_CLOCK_APART_US 1000000ull
 /* The time for which the leader of group 0 waits for a third clock, if two clocks disagree. */
 #define CLOCK_DOUBT_S 60u
+constexpr uint64_t OBSERVATION_INTERVAL_NS = 100'000'000;
+
+static_assert(STEADY_CLOCK_JUMP_US <= KV_CLOCK_TOLERANCE_US, "a smaller step keeps all horizons");
 
 /* Sorts the clocks of this node, and of the voters of its groups, into out_clocks, and returns
  * their number. This node's clock counts even if it is no longer a voter, because it leads until
@@ -58,6 +61,20 @@ bool node_clock_is_in_doubt(const struct node *node)
     const struct node_group *group = node->groups[0];
     if (group->leader.id != node->self) return true;
     return count == 2 && node->now_ns < group->leader.since_ns + CLOCK_DOUBT_S * 1000000000ull;
+}
+
+void node_clocks_step(struct node *node)
+{
+    struct node_clocks *clocks = &node->clocks;
+    if (node->now_ns < clocks->next_ns) return;
+    clocks->next_ns = node->now_ns + OBSERVATION_INTERVAL_NS;
+    if (!node_clock_is_in_doubt(node))
+        steady_clock_observe(&clocks->steady, node_clock_us(node), node->now_ns);
+}
+
+uint64_t node_steady_us(const struct node *node, uint64_t clock_us)
+{
+    return steady_clock_us(&node->clocks.steady, clock_us, node->now_ns);
 }
 
 uint64_t node_group_time_us(struct node_group *group, uint64_t wanted_us)

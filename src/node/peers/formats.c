@@ -47,7 +47,7 @@ void node_group_stamp_clock(const struct node_group *group, struct buf **entry, 
         *entry = command_encode(&command);
         buf_release(old);
     }
-    command_set_clock(*entry, clock_us);
+    command_set_clock(*entry, node_steady_us(group->node, clock_us));
 }
 
 void node_group_copy_mark(struct node_group *group)

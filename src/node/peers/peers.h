@@ -16,6 +16,11 @@ uint64_t node_clock_us(const struct node *node);
 /* Returns true if one wrong clock could determine node_clock_us(), and if another node, or this
  * node a little later, may know more clocks. */
 bool node_clock_is_in_doubt(const struct node *node);
+/* Observes that clock, in order to notice its jumps. */
+void node_clocks_step(struct node *node);
+/* Removes the recent jumps from a result of node_clock_us() (rules/steady_clock.h). Steps that
+ * cannot be undone use this time. */
+uint64_t node_steady_us(const struct node *node, uint64_t clock_us);
 /* Returns the timestamp for an entry that this leader proposes now: the time closest to wanted_us
  * that the limits in log_time.h allow. */
 uint64_t node_group_time_us(struct node_group *group, uint64_t wanted_us);
@@ -236,8 +241,8 @@ uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer
 /* Proposes a mark with the cluster's format version in a group that this node leads. Returns false
  * if the core refuses the entry. */
 bool node_group_propose_mark(struct node_group *group);
-/* Writes the leader's wall clock into a command that is about to be proposed. Replaces the entry
- * if the group has FORMATS_AUTHORS but the command has no format yet. */
+/* Writes node_steady_us() of clock_us into a command that is about to be proposed. Replaces the
+ * entry if the group has FORMATS_AUTHORS but the command has no format yet. */
 void node_group_stamp_clock(const struct node_group *group, struct buf **entry, uint64_t clock_us);
 /* Proposes an entry that raises the group's format version to the cluster's, if it is lower and
  * this node leads the group. */
@@ -246,6 +251,7 @@ void node_group_copy_mark(struct node_group *group);
 /* ---- space.c ---- */
 /* The data that a write may add. */
 enum space_need {
+    SPACE_NEED_STATE,      /* no item, and thus only a short entry and the group's state */
     SPACE_NEED_NONE,       /* no data, as in a deletion */
     SPACE_NEED_INCIDENTAL, /* no value, but a deadline, an idempotency record or a long entry */
     SPACE_NEED_SMALL,      /* data that fits into any free page */
@@ -264,8 +270,11 @@ enum tl_err node_group_space_lack(const struct node_group *group, raft_id id, en
  * TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. */
 enum tl_err node_group_space(const struct node_group *group, enum space_need need);
 bool node_command_is_placement(raft_group group, const struct command *command);
+/* Returns the need of a command whose entry and effect (kv_effect.h) have these sizes. */
 enum space_need node_command_need(const struct node_group *group, const struct command *command,
-                                  size_t entry_bytes);
+                                  size_t entry_bytes, uint64_t effect_bytes);
+/* Returns whether a command with this effect has to wait until earlier commands are applied. */
+bool node_group_effect_must_wait(const struct node_group *group, uint64_t effect_bytes);
 /* Returns the highest limit of idempotency records that the free space allows for the command. */
 uint32_t node_group_records_allowed(const struct node_group *group, const struct command *command);
 /* Returns a member's last known free space. The caller must not free the result. */

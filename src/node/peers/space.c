@@ -15,6 +15,10 @@
  *   small writes   options.free_bytes_min    the last reserve
  *   incidental     1.5 last reserves         the last reserve
  *   deletions      the last reserve          a small part of the last reserve
+ *   checkpoints    that small part           that small part
+ *
+ * A write counts with its entry, and with its largest effect (host/effects.c). That is mostly far
+ * more than it will take, so such writes wait for each other instead of making a node look full.
  *
  * An incidental write stores no value, but could still fill the disk if it were repeated. Below
  * that limit the idempotency records stop growing too, because a deletion may add a record.
@@ -45,6 +49,8 @@
 #define FULL_RECORDS_COUNT 4096u
 /* deletions that have free pages are accepted down to the last reserve divided by this */
 #define DELETIONS_RESERVE_SHARE 16u
+/* writes with an effect wait when the charges reach the spare space divided by this */
+constexpr uint64_t EFFECTS_SHARE = 4;
 /* Near a limit, the decision may change with every flush. */
 #define LOG_INTERVAL_NS 1000000000ull
 
@@ -53,8 +59,9 @@
 static uint64_t limit_bytes(const struct node *node, enum space_need need, bool is_reusing)
 {
     uint64_t reserve_bytes = node_last_reserve_bytes(node);
-    if (need == SPACE_NEED_NONE)
-        return is_reusing ? reserve_bytes / DELETIONS_RESERVE_SHARE : reserve_bytes;
+    if (need == SPACE_NEED_STATE || (need == SPACE_NEED_NONE && is_reusing))
+        return reserve_bytes / DELETIONS_RESERVE_SHARE;
+    if (need == SPACE_NEED_NONE) return reserve_bytes;
     if (is_reusing) return need == SPACE_NEED_LARGE ? 2 * reserve_bytes : reserve_bytes;
     return need == SPACE_NEED_INCIDENTAL ? reserve_bytes * 3 / 2 : node->options.free_bytes_min;
 }
@@ -79,8 +86,9 @@ enum tl_err node_space_lack(struct node *node, raft_id id)
     return node_space_verdict(node, node_space_of(node, id));
 }
 
-/* Returns the size of the accepted entries that the member's free space may not include. A peer
- * reports its space with each acknowledgement, but may lag while full voters commit entries. */
+/* Returns the size and the effects of the accepted entries that the member's free space may not
+ * include. A peer reports its space with each acknowledgement, but may lag while full voters commit
+ * entries. */
 static uint64_t unreported_bytes(const struct node *node, raft_id id)
 {
     if (id == node->self) return node->store.proposed_bytes;
@@ -89,10 +97,13 @@ static uint64_t unreported_bytes(const struct node *node, raft_id id)
         const struct node_group *other = node->groups[i];
         raft_index match = raft_peer_match(other->raft, node_group_replica(other, id));
         raft_index applied = other->state.group.index;
-        if (match > 0 && match < applied)
-            lag_bytes += (applied - match) * other->log.entry_bytes_max;
+        if (match == 0 || match >= applied) continue;
+        const struct group_effects *effects = &other->log.effects;
+        lag_bytes += (applied - match) * other->log.entry_bytes_max +
+                     left_of(effects->applied_index, match) * effects->applied_bytes_max;
     }
-    return node->store.proposed_bytes + node->store.backlog_bytes + lag_bytes;
+    const struct node_store *store = &node->store;
+    return store->proposed_bytes + store->backlog_bytes + store->effect_bytes + lag_bytes;
 }
 
 /* Returns whether the entries that the member may not have reported fit into spare_bytes. */
@@ -100,8 +111,8 @@ static bool fits_unreported(const struct node *node, raft_id id, uint64_t spare_
 {
     /* No member lacks more than the whole log, so ample space needs no closer check. */
     const struct node_store *store = &node->store;
-    uint64_t bytes_max =
-        store->proposed_bytes + store->backlog_bytes + log_store_used_bytes(store->log);
+    uint64_t bytes_max = store->proposed_bytes + store->backlog_bytes + store->effect_bytes +
+                         log_store_used_bytes(store->log) + store->applied_effect_bytes;
     return node_space_for_entries(bytes_max) <= spare_bytes ||
            node_space_for_entries(unreported_bytes(node, id)) <= spare_bytes;
 }
@@ -112,7 +123,7 @@ enum tl_err node_group_space_lack(const struct node_group *group, raft_id id, en
     const struct node_space *space = node_space_of(node, id);
     uint64_t limit = limit_bytes(node, need, (space->reusing >> group->id & 1) != 0);
     if (space->free_bytes < limit) return TL_ERR_NO_SPACE;
-    if (need == SPACE_NEED_NONE) return TL_OK;
+    if (need <= SPACE_NEED_NONE) return TL_OK;
     if (!fits_unreported(node, id, space->free_bytes - limit)) return TL_ERR_NO_SPACE;
     if (need == SPACE_NEED_INCIDENTAL) return TL_OK;
     return space->map_free_bytes == 0 ? TL_ERR_MAP_FULL : TL_OK;
@@ -163,6 +174,23 @@ enum tl_err node_group_space(const struct node_group *group, enum space_need nee
     enum tl_err err =
         node_group_space_lack(group, is_leader ? group->node->self : group->leader.id, need);
     return err != TL_OK ? err : node_group_quorum_space(group, need);
+}
+
+bool node_group_effect_must_wait(const struct node_group *group, uint64_t effect_bytes)
+{
+    struct node *node = group->node;
+    if (effect_bytes < MEMTABLE_PAGE_BYTES || node->store.effect_bytes == 0) return false;
+
+    /* A voter that is full does not count toward the quorum that needs space. */
+    uint64_t needed_bytes =
+        EFFECTS_SHARE * node_space_for_entries(node->store.effect_bytes + effect_bytes);
+    uint64_t limit = limit_bytes(node, SPACE_NEED_LARGE, false);
+    const struct raft_conf *conf = raft_newest_conf(group->raft);
+    for (uint32_t i = 0; i < conf->voters_count; i++) {
+        uint64_t free_bytes = node_space_of(node, node_store_of(node, conf->voters[i]))->free_bytes;
+        if (free_bytes >= limit && free_bytes - limit < needed_bytes) return true;
+    }
+    return left_of(node_space_now(node)->free_bytes, node_last_reserve_bytes(node)) < needed_bytes;
 }
 
 bool node_command_is_placement(raft_group group, const struct command *command)
@@ -237,8 +265,13 @@ uint32_t node_group_records_allowed(const struct node_group *group, const struct
 }
 
 enum space_need node_command_need(const struct node_group *group, const struct command *command,
-                                  size_t entry_bytes)
+                                  size_t entry_bytes, uint64_t effect_bytes)
 {
+    /* A sweep without items only advances the clock, which the export of a past state needs. */
+    if (command_has_flag(command->type, CMD_STATE_ONLY) ||
+        (command->type == COMMAND_SWEEP && command->items_max == 0)) {
+        return SPACE_NEED_STATE;
+    }
     if (!command_may_grow(group->id, command)) {
         if (!is_incidental(group, command, entry_bytes)) return SPACE_NEED_NONE;
         /* The headroom of a full map is enough for records, but not for every key's index item. */
@@ -246,9 +279,8 @@ enum space_need node_command_need(const struct node_group *group, const struct c
         if (!is_map_full || command->type != COMMAND_TOUCH) return SPACE_NEED_INCIDENTAL;
     }
 
-    /* An append writes the whole value again. */
-    bool is_small = entry_bytes <= SMALL_ENTRY_BYTES_MAX && command->type != COMMAND_APPEND;
-    return is_small ? SPACE_NEED_SMALL : SPACE_NEED_LARGE;
+    return entry_bytes + effect_bytes <= SMALL_ENTRY_BYTES_MAX ? SPACE_NEED_SMALL
+                                                               : SPACE_NEED_LARGE;
 }
 
 /* ---- logging ---- */

@@ -4,6 +4,7 @@
 #define TL_NODE_PEERS_STATE_H
 
 #include "../rules/health.h"
+#include "../rules/steady_clock.h"
 #include "../rules/wake.h"
 
 /* rings of state hashes per group: one for this node, one for each other member */
@@ -131,6 +132,12 @@ struct group_digests {
 struct group_mark {
     raft_term term;
     uint32_t formats;
+};
+
+/* The cluster's wall clock without its recent jumps (clocks.c). */
+struct node_clocks {
+    struct steady_clock steady;
+    uint64_t next_ns; /* the earliest time of the next observation */
 };
 
 /* The errors for lack of free space that were last logged (space.c). TL_OK means that there

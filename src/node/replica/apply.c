@@ -248,6 +248,7 @@ static bool apply_entry(struct node_group *group, const struct buf *entry)
 
     node_group_note_applied(group, entry);
     node_group_reduce_backlog(group, entry->count);
+    node_group_release_effect(group, entry);
     node->metrics.entries_applied_count++;
     node->metrics.keys_expired_count += group->state.expired_count;
 
@@ -401,6 +402,7 @@ void node_group_drop_replay(struct node_group *group)
 {
     struct node *node = group->node;
     node_group_reduce_backlog(group, UINT64_MAX);
+    node_group_drop_effects(group, 1);
     if (group->apply.replay != NULL) node_free_job(node, TL_TAKE(&group->apply.replay));
     struct node_job *ahead = TL_TAKE(&group->apply.replay_ahead);
     if (ahead == NULL) return;

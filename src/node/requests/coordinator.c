@@ -203,6 +203,8 @@ static void respond_result(struct coordinator *coordinator)
     if (result.status == KV_TXN) {
         bool is_else = (result.flags & KV_RESULT_ELSE) != 0;
         result.results_buf = merge_results(coordinator, is_else ? TXN_ELSE : TXN_THEN);
+    } else if (result.status == KV_READ_ONLY) {
+        result.results_buf = buf_acquire(home_of(coordinator)->results);
     }
     if (result.results_buf != NULL) result.results = buf_bytes(result.results_buf);
     drop_results(coordinator);
@@ -318,7 +320,8 @@ static void begin_attempt(struct coordinator *coordinator)
 {
     struct node *node = coordinator->node;
     uint64_t fence_us = node->attempts.fences_us[home_of(coordinator)->write.group];
-    uint64_t start_us = TL_MIN(TL_MAX(node_clock_us(node), fence_us), ATTEMPT_START_LIMIT - 1);
+    uint64_t clock_us = node_steady_us(node, node_clock_us(node));
+    uint64_t start_us = TL_MIN(TL_MAX(clock_us, fence_us), ATTEMPT_START_LIMIT - 1);
     coordinator->id = (struct attempt_id){start_us, node_next_nonce(node)}; /* C1 */
 
     coordinator->stage = STAGE_PREPARING;
@@ -484,7 +487,8 @@ static void handle_decided(struct part *home, enum tl_err err, const struct kv_r
         coordinator->err = TL_ERR_STALE;
     } else if (result->status == KV_PREPARED) {
         coordinator->err = TL_ERR_UNKNOWN; /* no DECIDE has this result */
-    } else if (result->status == KV_TOO_MANY_RECORDS && coordinator->may_be_executed) {
+    } else if (coordinator->may_be_executed &&
+               (result->status == KV_TOO_MANY_RECORDS || result->status == KV_READ_ONLY)) {
         coordinator->err = TL_ERR_FULL; /* C3 */
     } else {
         keep_results(home, result->results, true);

@@ -110,7 +110,7 @@ static bool exceeds_limit(const struct node_group *group, const struct node_writ
            node->now_ns < write->submitted_ns + FOLLOWER_DELAY_NS_MAX;
 }
 
-static void delay(struct node *node, struct node_write *write)
+void node_write_delay(struct node *node, struct node_write *write)
 {
     write->retry_ns = (node->now_ns / FILL_NS + 1) * FILL_NS;
     node->requests.check_ns = TL_MIN(node->requests.check_ns, write->retry_ns);
@@ -139,7 +139,7 @@ bool node_group_admit_write(struct node_group *group, struct node_write *write)
         /* The attempt may have locks in other tablets. The next attempt waits before it has any. */
         node_write_finish_later(node, write, TL_ERR_LOCKED);
     } else if (has_time && has_place) {
-        delay(node, write);
+        node_write_delay(node, write);
     } else {
         node_write_finish_later(node, write, TL_ERR_STALLED);
     }

@@ -145,6 +145,8 @@ bool node_group_limits_writes(struct node_group *group);
 /* Returns true if the queued write may be proposed now. Otherwise the write stays queued until its
  * retry_ns, or has failed with TL_ERR_STALLED. */
 bool node_group_admit_write(struct node_group *group, struct node_write *write);
+/* Makes the leader try a write again in a moment. */
+void node_write_delay(struct node *node, struct node_write *write);
 /* Counts a proposed write against those limits. */
 void node_group_charge_write(struct node_group *group, const struct node_write *write);
 

@@ -47,7 +47,8 @@ void node_group_sweep(struct node_group *group)
     uint64_t time_us = due_us(group);
     if (time_us == UINT64_MAX || node->now_ns < group->sweep.retry_ns) return;
     uint64_t clock_us = node_clock_us(node);
-    if (clock_us >= time_us && (lacks_space(group) || !propose(group, clock_us)))
+    if (node_steady_us(node, clock_us) >= time_us &&
+        (lacks_space(group) || !propose(group, clock_us)))
         group->sweep.retry_ns = node->now_ns + RETRY_NS;
 }
 
@@ -55,6 +56,7 @@ uint64_t node_group_sweep_deadline(const struct node_group *group)
 {
     uint64_t time_us = due_us(group);
     if (time_us == UINT64_MAX) return NODE_NEVER;
-    uint64_t wait_us = time_us - TL_MIN(time_us, node_clock_us(group->node));
+    uint64_t wait_us =
+        time_us - TL_MIN(time_us, node_steady_us(group->node, node_clock_us(group->node)));
     return TL_MAX(group->sweep.retry_ns, group->node->now_ns + TL_MIN(wait_us, WAIT_US_MAX) * 1000);
 }

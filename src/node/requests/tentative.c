@@ -170,6 +170,14 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     const struct command command = node_write_command(write);
     TL_ASSERT(command.type == COMMAND_PUT || command.type == COMMAND_DELETE);
 
+    /* The refusal is delivered like the result of a write that is on the disk already. */
+    if (group->state.group.is_read_only) {
+        write->is_tentative = true;
+        write->outbox_number = 0;
+        write->outbox_status = KV_READ_ONLY;
+        return true;
+    }
+
     struct row_header row = {};
     bool is_found = find_row(group, command.key, &row);
     if (node->is_failed || node_group_is_damaged(group)) return false;

@@ -206,7 +206,11 @@ void node_write_finish(struct node *node, struct node_write *write, enum tl_err 
                        const struct kv_result *result)
 {
     TL_ASSERT((err == TL_OK) == (result != NULL));
-    if (err != TL_OK && write->may_be_executed) err = TL_ERR_UNKNOWN;
+    /* A refusal leaves no record, so an earlier copy may still be executed afterwards. */
+    if (write->may_be_executed && (err != TL_OK || result->status == KV_READ_ONLY)) {
+        err = TL_ERR_UNKNOWN;
+        result = NULL;
+    }
     forget(node, write);
     node_count_write(node, write, err, result);
     write->on_done(write, err, result);
@@ -252,10 +256,12 @@ void node_deliver_kept(struct node *node)
 {
     struct node_write *write = NULL;
     while (!node->is_failed && (write = find_kept(&node->outbox)) != NULL) {
-        const struct kv_result result = {
+        struct kv_result result = {
             .status = (enum kv_status)write->outbox_status,
             .time_us = write->outbox_time_us,
         };
+        if (result.status == KV_READ_ONLY)
+            result.results = group_state_message(&node_find_route(node, write->group)->state.group);
         node_write_finish(node, write, TL_OK, &result);
     }
 }
@@ -567,6 +573,31 @@ static bool awaits_entry(const struct node_group *group, const struct command *c
     return !command_is_enabled(command, group->state.group.formats);
 }
 
+/* Returns whether the disks have space for the write. Otherwise it has failed, or has to wait. */
+static bool admit_space(struct node_group *group, struct node_write *write,
+                        const struct command *command, uint64_t effect_bytes,
+                        const struct proposing *proposing)
+{
+    struct node *node = group->node;
+
+    /* Changes of the placement are exempt, because adding or replacing members is a way to get free
+     * space. */
+    if (proposing->lacks_space && !node_command_is_placement(group->id, command)) {
+        enum space_need need = node_command_need(group, command, write->entry_bytes, effect_bytes);
+        enum tl_err err = node_group_space(group, need);
+        if (err != TL_OK) {
+            node->metrics.writes_without_space_count++;
+            node_write_finish_later(node, write, err);
+            return false;
+        }
+    }
+
+    if (!node_group_effect_must_wait(group, effect_bytes)) return true;
+    group->writes.awaits_entry = true;
+    node_write_delay(node, write);
+    return false;
+}
+
 /* Proposes a write, or fails it. The write keeps its state if it has to wait for something other
  * than a lock. */
 static void propose_one(struct node_group *group, struct node_write *write,
@@ -587,24 +618,15 @@ static void propose_one(struct node_group *group, struct node_write *write,
         return;
     }
 
-    enum tl_err err = TL_OK;
     if (awaits_entry(group, command)) {
         group->writes.awaits_entry = true;
         return;
     }
 
-    /* Changes of the placement are exempt, because adding or replacing members is a way to get free
-     * space. */
-    uint32_t records_allowed = UINT32_MAX;
-    if (proposing->lacks_space && !node_command_is_placement(group->id, command)) {
-        err = node_group_space(group, node_command_need(group, command, write->entry_bytes));
-        records_allowed = node_group_records_allowed(group, command);
-    }
-    if (err != TL_OK) {
-        node->metrics.writes_without_space_count++;
-        node_write_finish_later(node, write, err);
-        return;
-    }
+    uint64_t effect_bytes = node_group_effect_bytes(group, command);
+    if (!admit_space(group, write, command, effect_bytes, proposing)) return;
+    uint32_t records_allowed =
+        proposing->lacks_space ? node_group_records_allowed(group, command) : UINT32_MAX;
 
     /* The leader writes its times and limits into the entry, so that all replicas apply the command
      * with the same values. */
@@ -615,7 +637,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     node_group_stamp_clock(group, &write->entry, proposing->time_us);
     raft_index index = 0;
     raft_term term = 0;
-    err = raft_propose(group->raft, write->entry, time_us, &index, &term);
+    enum tl_err err = raft_propose(group->raft, write->entry, time_us, &index, &term);
     /* The write stays queued, and is later forwarded to the new leader. */
     if (err == TL_ERR_NOT_LEADER) return;
     if (err != TL_OK) {
@@ -626,6 +648,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     write->entry = NULL; /* the Raft core owns the entry now */
     group->writes.turn_bytes += write->entry_bytes;
     node_count_proposed(node, write->entry_bytes);
+    node_group_charge_effect(group, index, term, command->type, effect_bytes);
     const struct node_write *previous = group->writes.proposed.last;
     TL_ASSERT(index > group->core.commit);
     /* (4) Proposed writes are listed in log order. */

@@ -11,6 +11,7 @@
 #include "event_index.h"
 #include "trilith/base/alloc.h"
 #include "trilith/store/range_counts.h"
+#include "trilith/wire/versions.h"
 
 struct history_block {
     struct history_block *next; /* the link of a block that is in no history */
@@ -43,6 +44,8 @@ struct history {
     struct event_node *index;
     uint32_t assists_count; /* the number of further calls of history_add() that extend the index */
     struct range_counts range_counts;
+    struct buf *purges_row; /* owned; NULL without purges */
+    struct purges purges;   /* borrows from purges_row */
 };
 
 #define RING_CAPACITY_MIN 8u
@@ -326,6 +329,7 @@ void history_destroy(struct history *history)
     struct history **link = &pool->histories;
     while (*link != history) link = &(*link)->next;
     *link = history->next;
+    buf_release(history->purges_row);
     free(history->ring);
     free(history);
 
@@ -390,6 +394,29 @@ void history_rewind(struct history *history, uint64_t revision)
     block->events->count = kept_bytes;
     struct reader kept = reader_make(buf_bytes(block->events));
     for (struct event event; event_next(&kept, &event);) block->last = event.revision;
+}
+
+/* ---- purges ---- */
+
+void history_set_purges(struct history *history, struct bytes row)
+{
+    buf_release(history->purges_row);
+    history->purges_row = buf_copy(row);
+    struct row_header header;
+    struct bytes copy = buf_bytes(history->purges_row);
+    bool is_valid = row_decode(copy, true, &header) == TL_OK &&
+                    purges_decode(row_value(copy, &header), &history->purges);
+    TL_ASSERT(is_valid);
+}
+
+const struct purges *history_purges(const struct history *history)
+{
+    return &history->purges;
+}
+
+bool history_hides_previous(const struct history *history, struct bytes key, uint64_t revision)
+{
+    return purges_find(&history->purges, key, revision) != 0;
 }
 
 /* ---- reading ---- */
@@ -623,6 +650,25 @@ static bool count_down(void *context)
     return --*(uint32_t *)context == 0;
 }
 
+/* Checks that a purge hides no value of the event, which precedes the cursor. The new row is hidden
+ * if the key has changed again before the purge. Returns TL_OK, TL_ERR_COMPACTED, or TL_ERR_BUSY if
+ * the index cannot tell that yet. */
+static enum tl_err check_purges(struct history *history, const struct history_cursor *cursor,
+                                const struct event_filter *filter, const struct event *event)
+{
+    uint64_t purged = purges_find(&history->purges, event->key, event->revision);
+    if (purged == 0 || filter->has_no_values) return TL_OK;
+    if (filter->has_previous && event->previous.count > 0) return TL_ERR_COMPACTED;
+    if (event->row.count == 0) return TL_OK;
+
+    uint32_t left_count = HISTORY_READ_EVENTS;
+    if (!history_index(history, cursor, count_down, &left_count)) return TL_ERR_BUSY;
+    struct event next;
+    bool has_next =
+        history_find(cursor, HISTORY_FROM, event->key, &next) && bytes_equal(next.key, event->key);
+    return has_next && next.revision <= purged ? TL_ERR_COMPACTED : TL_OK;
+}
+
 /* Returns a revision from `after` to `last` up to which the filter selects no event.
  *
  * Thousands of watches of quiet ranges may resume at once, and each would read the whole history.
@@ -680,10 +726,12 @@ enum tl_err history_read(struct history *history, const struct event_filter *fil
 
         ++*out_visited_count;
         if (!event_filter_has_key(filter, event.key)) continue;
-        if (!select_parts(filter, &event)) {
+        enum tl_err err = check_purges(history, &cursor, filter, &event);
+        if (err != TL_OK || !select_parts(filter, &event)) {
             out_events->count = whole_bytes;
             *out_position = revision - 1;
-            return revision - 1 > after ? TL_OK : TL_ERR_COMPACTED;
+            if (err == TL_ERR_BUSY) *out_visited_count += HISTORY_READ_EVENTS;
+            return revision - 1 > after || err == TL_ERR_BUSY ? TL_OK : TL_ERR_COMPACTED;
         }
         event_write(out_events, &event);
     }

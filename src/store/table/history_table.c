@@ -12,6 +12,7 @@
 #include "history_table.h"
 
 #include "table_internal.h"
+#include "trilith/wire/versions.h"
 
 #define SEGMENT_BYTES (64u * 1024u) /* size at which a segment ends with the current revision */
 #define SEGMENT_BYTES_MAX (SEGMENT_BYTES + EVENT_REVISION_BYTES_MAX)
@@ -179,12 +180,9 @@ static bool load_item(struct load *load, struct bytes env_key, struct bytes valu
 static bool load_items(struct load *load, struct table_reader *reader, uint8_t kind)
 {
     struct tl_fault fault;
-    raft_index index;
     struct table_cursor cursor;
-    if (table_reader_begin(reader, &index, &fault) != TL_OK ||
-        table_cursor_open(&cursor, reader, bytes_make(&kind, 1), false, &fault) != TL_OK) {
+    if (table_cursor_open(&cursor, reader, bytes_make(&kind, 1), false, &fault) != TL_OK)
         return false;
-    }
     bool is_valid = true;
     while (is_valid && cursor.is_found && cursor.env_key.data[0] == kind) {
         is_valid = load_item(load, cursor.env_key, cursor.value) &&
@@ -194,22 +192,51 @@ static bool load_items(struct load *load, struct table_reader *reader, uint8_t k
     return is_valid;
 }
 
+/* Loads the purges. If they cannot be read, all keys count as purged, because a backfill may still
+ * bring their events. */
+static bool load_purges(struct history *history, struct table_reader *reader,
+                        const struct group_state *state)
+{
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = versions_key_make((struct versions_key){.item = VERSIONS_PURGES}, space);
+    struct tl_fault fault;
+    struct bytes row;
+    enum tl_err err = reader != NULL ? table_get(reader, env_key, &row, &fault) : TL_ERR_IO;
+    if (err == TL_ERR_NOT_FOUND) return true;
+    if (err == TL_OK && versions_item_is_valid(env_key, row)) {
+        history_set_purges(history, row);
+        return true;
+    }
+
+    struct purges purges = {};
+    purges_add(&purges, (struct purge){.revision = state->revision}, state->index);
+    struct buf *all = purges_encode(&purges, state->time_us);
+    history_set_purges(history, buf_bytes(all));
+    buf_release(all);
+    return false;
+}
+
 bool history_load(struct history *history, struct table *table, enum env_key_kind kind)
 {
-    uint64_t revision = table_state(table)->revision;
+    const struct group_state *state = table_state(table);
     struct load load = {.history = history};
     struct table_reader *reader = NULL;
     bool is_valid = true;
     history_skip(history, 0);
 
     /* A new table or a stand-in has no events. */
-    if (table_state(table)->formats != FORMATS_NONE) {
+    if (state->formats != FORMATS_NONE) {
+        struct tl_fault fault;
+        raft_index index;
         load.events = buf_create(SEGMENT_BYTES_MAX);
         is_valid = table_reader_create(table, &reader) == TL_OK &&
-                   load_items(&load, reader, (uint8_t)kind);
+                   table_reader_begin(reader, &index, &fault) == TL_OK;
+        if (kind == ENV_KEY_HISTORY && state->formats >= FORMATS_PURGES)
+            is_valid = load_purges(history, is_valid ? reader : NULL, state);
+        is_valid = is_valid && load_items(&load, reader, (uint8_t)kind);
     }
     table_reader_destroy(reader);
     buf_release(load.events);
-    if (load.revision != revision) history_skip(history, revision);
+    if (load.revision != state->revision) history_skip(history, state->revision);
     return is_valid;
 }

@@ -22,7 +22,7 @@
 #include "trilith/store/salvage.h"
 #include "trilith/store/table_sums.h"
 #include "trilith/wire/event.h"
-#include "trilith/wire/formats.h"
+#include "trilith/wire/versions.h"
 #include "trilith/wire/lease.h"
 
 #define COPY_EXPANSION 3u /* the maximum ratio of the copy's size to the original's */
@@ -269,6 +269,8 @@ static void salvage_item(struct copy *copy, struct bytes stored_key, const struc
     } else if (kind == ENV_KEY_VERSIONS) {
         if (put(copy, item->key, item->value))
             digest_add(&copy->sums.versions_digest, row_element(item->key, item->value));
+        copy->sums.formats =
+            TL_MAX(copy->sums.formats, versions_item_format(item->key, item->value));
     } else if (kind == ENV_KEY_RECORD) {
         copy_record(copy, item->key, item->value);
     } else if (kind == ENV_KEY_INTENT || kind == ENV_KEY_COMMIT) {
@@ -367,7 +369,7 @@ static void guess_state(struct copy *copy)
                                       .revision = copy->sums.revision,
                                       .formats = FORMATS_OLDEST};
     if (!hash_equal(copy->sums.versions_digest, (struct hash128){0, 0})) {
-        out->state.formats = FORMATS_AUTHORS;
+        out->state.formats = copy->sums.formats;
         key_ranges_add(&out->lost, ENV_KEY_VERSIONS, no_bound, no_bound);
     }
     /* Most tables have no intents or commit records, and a lost one is like a lost log entry. */

@@ -146,16 +146,19 @@ static void find_change(struct slice *slice)
     if (!is_found || !is_ahead(scan, slice->change.key)) slice->change.key.count = 0;
 }
 
-/* Returns whether the part of the event's previous row that the scan needs is available and intact.
- * A write does not check the value that it replaces, so a previous row may be damaged. */
-static bool has_previous(const struct revision_scan *scan, const struct event *event)
+/* Returns whether the part of the event's previous row that the scan needs is available, intact
+ * and not purged. A write does not check the value that it replaces, so the row may be damaged. */
+static bool has_previous(const struct slice *slice, const struct event *event)
 {
+    const struct revision_scan *scan = slice->scan;
     struct row_header header;
     if (scan->has_no_rows) return true;
     if (event->is_previous_dropped) return false;
     if (event->previous.count == 0) return true;
     if (row_decode(event->previous, true, &header) != TL_OK) return false;
-    return scan->has_no_values || row_value_is_valid(event->previous, &header);
+    if (scan->has_no_values) return true;
+    return !history_hides_previous(slice->events, event->key, event->revision) &&
+           row_value_is_valid(event->previous, &header);
 }
 
 /* ---- rows ---- */
@@ -199,7 +202,7 @@ static bool pass_present(struct slice *slice, struct bytes key, struct bytes row
 static bool pass_change(struct slice *slice)
 {
     const struct event *change = &slice->change;
-    slice->lacks_row = !slice->scan->needs_events || !has_previous(slice->scan, change);
+    slice->lacks_row = !slice->scan->needs_events || !has_previous(slice, change);
     if (slice->lacks_row) return false;
     struct bytes row = change->previous;
     if (row.count == 0) row = change->is_previous_dropped ? bytes_of("") : bytes_make(NULL, 0);

@@ -178,7 +178,8 @@ static void report_unshardable(uint64_t lease)
     (void)fprintf(
         stderr,
         "trilith: restore: lease %" PRIu64 " %s, so the backup needs a cluster without "
-        "shards; or revoke such leases and make a new backup (see `trilith lease list`)\n",
+        "shards; or run `trilith read-only on` in the old cluster, revoke such leases and make a "
+        "new backup (see `trilith lease list`)\n",
         lease, lease_id_tablet(lease) == 0 ? "has no tag" : "has a key without its tag");
 }
 
@@ -614,6 +615,8 @@ static void add_versions(struct restore *restore, const struct backup_item *item
     bool is_valid =
         versions_key_parse(item->env_key, &key) && row_decode(item->value, true, &header) == TL_OK;
     TL_ASSERT(is_valid); /* The reader of the backup has checked the item. */
+
+    if (key.item == VERSIONS_PURGES) return; /* They hide a history, which is not restored. */
     if (key.item != VERSIONS_RULES) {
         add_versions_item(restore, target_of_key(restore, key.key), item->env_key, item->value);
         return;

@@ -102,6 +102,14 @@ void cli_print_can_lose(const struct json_t *cluster);
 void cli_table_set_shard(struct cli_table *table, uint32_t row, uint32_t column,
                          const struct json_t *member);
 
+/* ---- read_only.c ---- */
+
+/* Sets `read_only` in survey->cluster to null, or to an object with the `message` and the `tablets`
+ * that are read-only. */
+void cli_find_read_only(struct cli_survey *survey);
+/* Prints a sentence if that field is not null. */
+void cli_print_read_only(const struct json_t *cluster);
+
 /* ---- summary.c ---- */
 
 /* Returns whether the cluster has too many members for a row each. */

@@ -486,7 +486,7 @@ static enum refusal find_refusal(const struct cli_survey *survey)
 {
     const json_t *cluster = survey->cluster;
     if (json_array_size(json_object_get(cluster, "groups")) == 0 || cli_is_full(cluster) ||
-        is_closed(survey)) {
+        is_closed(survey) || json_is_object(json_object_get(cluster, "read_only"))) {
         return WRITES_REFUSED;
     }
 
@@ -514,6 +514,7 @@ static void print_problems(const struct cli_survey *survey, bool is_brief)
     const json_t *cluster = survey->cluster;
     const json_t *shard = json_array_get(json_object_get(cluster, "shards"), 0);
     cli_print_security(survey);
+    cli_print_read_only(cluster);
     print_unfinished_upgrade(survey);
     print_broken_links(cluster, is_brief);
     print_aborted_jobs(survey, is_brief);
@@ -719,6 +720,7 @@ int cli_status(struct cli *cli)
 {
     struct cli_survey survey;
     int code = cli_get_cluster(cli, "status", &survey);
+    if (code == TRILITH_OK) cli_find_read_only(&survey);
     if (code == TRILITH_OK && cli->format == CLI_FORMAT_JSON) {
         cli_print_json(survey.cluster);
     } else if (code == TRILITH_OK) {

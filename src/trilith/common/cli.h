@@ -91,6 +91,7 @@ struct cli_options {
     int64_t group; /* -1 if not given */
     uint64_t limit;
     const char *temp_dir;
+    const char *message;
     struct cli_sources sources;
     struct cli_archive archive;
     bool is_all, is_dry_run, skips_wait, has_backup, is_confirmed, allows_missing, allows_open;
@@ -221,6 +222,7 @@ int cli_archive_follow(struct cli *cli);
 int cli_archive_list(struct cli *cli);
 int cli_archive_changes(struct cli *cli);
 int cli_schedule(struct cli *cli);
+int cli_read_only(struct cli *cli);
 int cli_upgrade(struct cli *cli);
 int cli_scrub(struct cli *cli);
 int cli_defrag(struct cli *cli);

@@ -365,8 +365,10 @@ static int check_unchanged(const struct cli *cli, const struct source *source,
                                            : read_cluster_revision(cli, &revision);
     if (code != TRILITH_OK || revision == read_revision) return code;
     (void)report_error("keys were written or have expired during the export, from revision %" PRIu64
-                       " to %" PRIu64 "; stop the programs that write, and repeat the command",
-                       read_revision, revision);
+                       " to %" PRIu64 "; %s, and repeat the command",
+                       read_revision, revision,
+                       source->kind == SOURCE_ETCD ? "stop the programs that write"
+                                                   : "run `trilith read-only on`");
     (void)report_error("to do without the later changes, save a backup, and export that file");
     return TRILITH_ERROR;
 }

@@ -118,8 +118,20 @@ static uint64_t find_first(const struct cli_survey *survey, raft_group group)
     return lowest;
 }
 
-/* Advances the reader past the revisions that the members have dropped, and past the margin.
- * Returns an exit code. */
+/* Returns the revision of a group's last purge, or 0. */
+static uint64_t find_purged(const struct cli_survey *survey, raft_group group)
+{
+    uint64_t highest = 0;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const json_t *replica = cli_find_group(survey->members[i].status, group);
+        highest = TL_MAX(highest, cli_json_number(replica, "purged_revision"));
+    }
+    return highest;
+}
+
+/* Advances the reader past the revisions that the members have dropped, and past the margin. A pass
+ * with a margin follows a failure, which a purge may have caused, so it also begins after the
+ * purges. Returns an exit code. */
 static int skip_dropped(struct pass *pass, const struct cli_survey *survey, uint32_t margin_percent)
 {
     struct history_reader *reader = pass->reader;
@@ -140,6 +152,8 @@ static int skip_dropped(struct pass *pass, const struct cli_survey *survey, uint
 
         uint64_t oldest = TL_MIN(first - 1, start.revisions[i]);
         oldest += (start.revisions[i] - oldest) * margin_percent / 100;
+        if (margin_percent > 0)
+            oldest = TL_MAX(oldest, TL_MIN(find_purged(survey, group), start.revisions[i]));
         start.revisions[i] = TL_MAX(oldest, reader->reached.revisions[i]);
         if (oldest <= reader->reached.revisions[i]) continue;
         reader->oldest[i] = oldest;

@@ -765,9 +765,7 @@ static bool import_rows(struct import *import)
     client_pool_wait(import->pool); /* I2 */
     progress_clear(&import->progress);
     /* The file may have changed, or become unreadable, since it was checked. */
-    if (step == IMPORT_STEP_FAILED) {
-        (void)fprintf(stderr, "trilith: import: %s: %s\n", import->name, reason);
-    }
+    if (step == IMPORT_STEP_FAILED) (void)report_error("%s: %s", import->name, reason);
     return step == IMPORT_STEP_END;
 }
 
@@ -901,7 +899,7 @@ int cli_import(struct cli *cli)
     if (cli_check_endpoints(cli, "import") != TRILITH_OK) return TRILITH_ERROR;
     FILE *in = is_stdin ? stdin : fopen(path, "rb");
     if (in == NULL) {
-        (void)fprintf(stderr, "trilith: import: %s: %s\n", path, strerror(errno));
+        (void)report_errno(path);
         return TRILITH_ERROR;
     }
 

@@ -6,7 +6,24 @@
 #include <stdio.h>
 #include <string.h>
 
-const struct trilith_version *revision_find(const struct trilith_version_index *index,
+/* Returns the version that a write has repeated, or NULL. Only the node knows all such writes. */
+static const struct trilith_version *find_repeated(struct trilith_client *client,
+                                                   const struct trilith_version_index *index,
+                                                   uint64_t revision)
+{
+    size_t at = 0;
+    while (at < index->versions_count && index->versions[at].revision > revision) at++;
+    if (at == 0 || at == index->versions_count) return NULL;
+
+    struct trilith_response response;
+    (void)trilith_get_version(client, index->key, index->key_bytes, revision, &response);
+    bool is_unknown = response.http_status == 410; /* the caller's own read reports other errors */
+    trilith_response_clear(&response);
+    return is_unknown ? NULL : &index->versions[at];
+}
+
+const struct trilith_version *revision_find(struct trilith_client *client,
+                                            const struct trilith_version_index *index,
                                             uint64_t revision)
 {
     const struct trilith_version *found = NULL;
@@ -15,7 +32,7 @@ const struct trilith_version *revision_find(const struct trilith_version_index *
         found = &index->versions[i];
         if (found->change != TRILITH_CHANGE_TOUCH) break;
     }
-    return found;
+    return found != NULL ? found : find_repeated(client, index, revision);
 }
 
 const char *revision_explain(const struct trilith_version *version)
@@ -76,7 +93,7 @@ enum trilith_status revision_read(struct trilith_client *client, struct bytes ke
         return read_recent(client, key, revision, out_response);
     }
 
-    const struct trilith_version *version = revision_find(index, revision);
+    const struct trilith_version *version = revision_find(client, index, revision);
     const char *reason = revision_explain(version);
     if (reason != NULL) {
         bool is_deletion = version != NULL && !version_is_present(version);

@@ -19,7 +19,8 @@ static inline bool version_is_present(const struct trilith_version *version)
 
 /* Returns the version that was written with this revision, or NULL. The result is a touch only if
  * the put before it is no longer kept. */
-const struct trilith_version *revision_find(const struct trilith_version_index *index,
+const struct trilith_version *revision_find(struct trilith_client *client,
+                                            const struct trilith_version_index *index,
                                             uint64_t revision);
 
 /* Returns why a result of revision_find() has no value, as a predicate of "revision N", or NULL. */

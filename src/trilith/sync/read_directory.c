@@ -11,6 +11,7 @@
 #include <sys/stat.h>
 
 #include "../common/report.h"
+#include "trilith/base/utf8.h"
 #include "../keys/prefix.h"
 #include "entries.h"
 #include "trilith/base/strbuf.h"
@@ -84,7 +85,7 @@ static bool walk_child(struct walk *walk, const struct folder *parent, const cha
 {
     const char *path = walk_path(walk);
     if (strcmp(name, GIT_NAME) == 0) {
-        report_warning("leaving out %s", path);
+        report_warning("leaving out %s", utf8_masked_of(path).text);
         return true;
     }
     /* Links can repeat folders without forming a loop, and empty folders add no entry. */

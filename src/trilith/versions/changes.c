@@ -2,13 +2,18 @@
  *
  * The indexes arrive in the order of their keys. The verb collects up to twice as many changes as
  * it will print, and then drops the older half, so its memory depends only on --limit.
+ *
+ * A *gap* is a time of which the versions may lack changes: that before the horizon of a rule, and
+ * that of a key's displaced versions. A short list must not suggest that nothing else has happened.
  */
 
 #include <inttypes.h>
 #include <jansson.h>
 
 #include "../common/report.h"
+#include "../keys/prefix.h"
 #include "indexes.h"
+#include "past_select.h"
 #include "rules.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/clock.h"
@@ -29,6 +34,9 @@ struct changes {
     struct change *all;
     uint32_t count;
     uint64_t found_count; /* all changes in the period, including the dropped changes */
+    /* The end of the latest displaced versions that may lie in the period, or 0, and their key. */
+    uint64_t displaced_us;
+    struct key_text displaced_key;
 };
 
 /* Orders changes from the newest to the oldest. */
@@ -67,13 +75,29 @@ static void changes_add(struct changes *changes, struct bytes key,
     changes->all[changes->count++] = change;
 }
 
+/* Notes the displaced versions of a key, which lie between its first version and its oldest kept
+ * one. Each sync rewrites its marker, whose versions tell nothing. */
+static void changes_note_displaced(struct changes *changes,
+                                   const struct trilith_version_index *index)
+{
+    const struct bytes key = bytes_make(index->key, index->key_bytes);
+    uint64_t end_us = index->versions[index->versions_count - 1].time_us;
+    if (!index_is_trimmed(index) || prefix_is_marker(key) || index->first_us > changes->last_us ||
+        end_us <= changes->displaced_us) {
+        return;
+    }
+    changes->displaced_us = end_us;
+    changes->displaced_key = key_text_of(key);
+}
+
 static void changes_add_index(void *context, const struct trilith_version_index *index)
 {
     struct changes *changes = context;
+    changes_note_displaced(changes, index);
     for (size_t i = 0; i < index->versions_count; i++) {
         /* The time of an adopted version is not that of its change. */
         const struct trilith_version *version = &index->versions[i];
-        if (version->is_adopted) continue;
+        if (version->is_adopted || version->is_repeated) continue;
         if (version->time_us < changes->first_us || version->time_us > changes->last_us) continue;
         changes_add(changes, bytes_make(index->key, index->key_bytes), version);
     }
@@ -108,31 +132,58 @@ static void changes_print(const struct changes *changes, enum cli_format format)
                   changes->count, changes->found_count);
 }
 
-/* Checks that keys with the prefix have a rule, because an empty list would otherwise suggest that
- * nothing has changed. Returns an exit code. */
-static int check_rules(const struct cli *cli, struct bytes prefix)
+/* Names the gaps that matter for the printed list. Returns whether there are any. */
+static bool report_gaps(const struct changes *changes, const struct rules *rules)
 {
-    struct rules rules = {};
-    int code = rules_read(cli, prefix, RULES_READ_CLOCK, &rules);
-    if (code == TRILITH_OK && rules.count == 0) {
+    /* A list that --limit has cut makes no claim about the time before its last change. */
+    bool is_cut = changes->found_count > changes->count;
+    uint64_t first_us =
+        is_cut ? changes->all[changes->count - 1].version.time_us : changes->first_us;
+    (void)fflush(stdout); /* main() checks standard output at the end. */
+
+    bool has_gap = false;
+    for (const struct rule *rule = rules->all; rule < rules->all + rules->count; rule++) {
+        const struct key_text prefix = key_text_of(rule_prefix(rule));
+        if (rule->state != RULE_READY) {
+            report_warning("changes may be missing, because the rule for %s %s", prefix.text,
+                           rule_state_explain(rule->state));
+        } else if (rule->horizon_us / 1000 > (first_us != 0 ? first_us : changes->last_us) / 1000) {
+            report_warning("changes under %s before %s may be missing, because that is the horizon "
+                           "of its rule",
+                           prefix.text, version_time_text(rule->horizon_us).text);
+        } else {
+            continue;
+        }
+        has_gap = true;
+    }
+
+    if (changes->displaced_us <= first_us) return has_gap;
+    report_warning("changes before %s may be missing, because later writes have displaced versions "
+                   "of %s, and perhaps of other keys",
+                   version_time_text(changes->displaced_us).text, changes->displaced_key.text);
+    return true;
+}
+
+/* Reads the rules, and checks that keys with the prefix have one, because an empty list would
+ * otherwise suggest that nothing has changed. Returns an exit code. */
+static int read_rules(const struct cli *cli, struct bytes prefix, struct rules *rules)
+{
+    int code = rules_read(cli, prefix, RULES_READ_CLOCK, rules);
+    if (code == TRILITH_OK && rules->count == 0) {
         (void)report_error("no rule keeps the versions of %s", key_text_of(prefix).text);
         rules_suggest();
         code = TRILITH_NOT_FOUND;
-    } else if (code == TRILITH_OK && rules_find_covering(&rules, prefix) == NULL) {
+    } else if (code == TRILITH_OK && rules_find_covering(rules, prefix) == NULL) {
         report_warning("no single rule covers all of %s, so keys without a rule are left out; "
                        "`trilith versions list` shows the rules",
                        key_text_of(prefix).text);
     }
-    rules_clear(&rules);
     return code;
 }
 
 int cli_versions_changes(struct cli *cli)
 {
     const struct bytes prefix = bytes_of(cli->args[1]);
-    int code = check_rules(cli, prefix);
-    if (code != TRILITH_OK) return code;
-
     const struct cli_archive *period = &cli->options->archive;
     uint64_t limit = cli->options->limit != 0 ? cli->options->limit : LIMIT_DEFAULT;
     struct changes changes = {.first_us = period->since_ms * 1000u,
@@ -140,7 +191,11 @@ int cli_versions_changes(struct cli *cli)
                                                                : UINT64_MAX,
                               .limit = (uint32_t)TL_MIN(limit, LIMIT_MAX)};
     const struct trilith_range range = {.prefix = prefix.data, .prefix_bytes = prefix.count};
-    code = indexes_read(cli, &range, changes_add_index, &changes);
+    int code = indexes_read(cli, &range, changes_add_index, &changes);
+
+    /* The rules come last, because a key that is forgotten meanwhile raises the horizon. */
+    struct rules rules = {};
+    if (code == TRILITH_OK) code = read_rules(cli, prefix, &rules);
 
     /* A later time is valid if it has changes, because the cluster's clock may be ahead. */
     uint64_t now_us = clock_wall_ns() / 1000u;
@@ -153,6 +208,11 @@ int cli_versions_changes(struct cli *cli)
 
     changes_cut(&changes, changes.limit);
     if (code == TRILITH_OK) changes_print(&changes, cli->format);
+
+    /* Without a period, the user has asked only for what is kept. */
+    bool has_period = period->since_ms != 0 || period->until_ms != 0;
+    if (code == TRILITH_OK && report_gaps(&changes, &rules) && has_period) code = TRILITH_ERROR;
+    rules_clear(&rules);
     changes_cut(&changes, 0);
     free(changes.all);
     return code;

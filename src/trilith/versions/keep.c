@@ -49,9 +49,11 @@ static int keep_send(const struct keep *keep)
     if (keep->count > 0 && keep->deleted_for_s > 0)
         strbuf_printf(&path, "&deleted_for=%" PRIu32, keep->deleted_for_s);
 
+    const struct trilith_header headers[] = {
+        {keep->cli->options->is_all ? "Trilith-All-Keys" : NULL, "true"}, {}};
     struct trilith_response response;
     enum trilith_status status = trilith_request(keep->cli->client, "PUT", (const char *)path.data,
-                                                 "", 0, NULL, true, &response);
+                                                 "", 0, headers, true, &response);
     if (status != TRILITH_OK) (void)cli_report(&response, status, "versions");
     if (status == TRILITH_UNKNOWN)
         (void)report_error("some tablets may have the new rule; repeat the command");
@@ -172,7 +174,7 @@ static int keep_run(struct keep *keep)
 int cli_versions_keep(struct cli *cli)
 {
     struct keep keep = {.cli = cli,
-                        .prefix = bytes_of(cli->args[1]),
+                        .prefix = bytes_of(cli->options->is_all ? "" : cli->args[1]),
                         .count = cli->options->versions.count,
                         .deleted_for_s = cli->options->versions.deleted_for_s};
     int code = keep_run(&keep);

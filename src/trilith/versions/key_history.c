@@ -51,13 +51,15 @@ static void print_line(const struct key_history *history, size_t i,
     const struct trilith_version *version = &history->index->versions[i];
     const char *cluster = history->response.cluster;
     json_t *line = json_object();
-    /* With a position, `get --at` may still find a purged value in the short history. */
     if (!version->is_purged) {
         cli_json_put(line, "position",
                      json_sprintf("%" PRIu64 "%s%s", version->revision,
                                   cluster[0] != '\0' ? "@" : "", cluster));
     }
     version_add_fields(line, version);
+    const struct trilith_version *last = &history->index->versions[0];
+    if (i == 1 && last->is_repeated)
+        cli_json_put(line, "last_revision", json_integer((json_int_t)last->revision));
     if (history->counters[i] != 0)
         cli_json_put(line, "version", json_integer((json_int_t)history->counters[i]));
     if (value != NULL) {
@@ -171,7 +173,8 @@ int key_history_print(const struct key_history *history)
     static struct cli_table table;
     cli_table_begin(&table, heads, TL_COUNT_OF(heads));
     const struct trilith_version_index *index = history->index;
-    for (size_t i = index->versions_count; i-- > 0;) {
+    const struct trilith_version *last = &index->versions[0];
+    for (size_t i = index->versions_count; i-- > (last->is_repeated ? 1 : 0);) {
         int code = list_version(history, i, &table);
         if (code != TRILITH_OK) return code;
     }
@@ -179,6 +182,11 @@ int key_history_print(const struct key_history *history)
 
     cli_table_print(&table);
     (void)fflush(stdout); /* main() checks standard output at the end. */
+    if (last->is_repeated) {
+        (void)fprintf(
+            stderr, "Later writes have changed nothing; the last was revision %" PRIu64 " at %s.\n",
+            last->revision, version_time_text(last->time_us).text);
+    }
     if (index->purged_us != 0) {
         const struct key_text author =
             key_text_of(bytes_of(index->purged_by != NULL ? index->purged_by : ""));

@@ -18,10 +18,12 @@ static void usage_add(void *context, const struct trilith_version_index *index)
 {
     struct usage *usage = context;
     usage->keys_count++;
-    usage->versions_count += index->versions_count;
     for (size_t i = 0; i < index->versions_count; i++) {
-        /* A touch shares the value of the version before it. */
         const struct trilith_version *version = &index->versions[i];
+        if (version->is_repeated) continue;
+        usage->versions_count++;
+
+        /* A touch shares the value of the version before it. */
         bool is_shared = i + 1 < index->versions_count && version[1].revision == version->revision;
         if (!is_shared && !version->is_purged) usage->values_bytes += version->value_bytes;
     }

@@ -16,9 +16,8 @@ static bool is_after(struct past_point point, uint64_t time_us, uint64_t revisio
     return point.revision != 0 ? revision > point.revision : time_us > point.time_us;
 }
 
-/* Returns whether the index has lost its oldest versions. A touch repeats the revision of the
- * version before it. */
-static bool is_trimmed(const struct trilith_version_index *index)
+/* A touch repeats the revision of the version before it. */
+bool index_is_trimmed(const struct trilith_version_index *index)
 {
     const struct trilith_version *oldest = &index->versions[index->versions_count - 1];
     return oldest->revision != index->first_revision || oldest->change == TRILITH_CHANGE_TOUCH;
@@ -35,7 +34,7 @@ static struct past_choice judge(struct past_point point, const struct trilith_ve
         if (!is_after(point, index->first_us, index->first_revision))
             return (struct past_choice){.verdict = PAST_DISPLACED};
         return (struct past_choice){.verdict =
-                                        is_trimmed(index) ? PAST_CREATED_LATER : PAST_ABSENT};
+                                        index_is_trimmed(index) ? PAST_CREATED_LATER : PAST_ABSENT};
     }
 
     /* A touch has no revision of its own, so by revisions it counts from that of its put on. */
@@ -67,7 +66,7 @@ struct past_choice past_select_key(struct past_select *select,
         if (versions[i].attempt_us == 0) continue;
         parts_add(i < later_count ? &select->after : &select->before, &versions[i]);
     }
-    if (later_count < count && is_trimmed(index))
+    if (later_count < count && index_is_trimmed(index))
         select->displaced_us = TL_MAX(select->displaced_us, versions[count - 1].time_us);
     return judge(select->point, index, later_count);
 }

@@ -47,6 +47,9 @@ struct past_select {
     struct past_parts before, after; /* the parts of transactions across tablets */
 };
 
+/* Returns whether the index has lost its oldest versions. */
+bool index_is_trimmed(const struct trilith_version_index *index);
+
 /* Judges a key, and remembers the transactions of its versions. */
 struct past_choice past_select_key(struct past_select *select,
                                    const struct trilith_version_index *index);

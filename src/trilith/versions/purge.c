@@ -8,10 +8,8 @@
 
 static const char copies_note[] =
     "trilith: versions: if a value was a secret, replace the secret, because copies remain in:\n"
-    "  - the short history, where `get --at` and watches still read them; a quiet cluster keeps\n"
-    "    them indefinitely, but without shards, `etcdctl compaction REVISION` hides them\n"
     "  - the Raft logs, until the nodes discard those entries\n"
-    "  - freed pages of the nodes' files, until they are reused\n"
+    "  - the nodes' files, as hidden events and freed pages, until those are reused\n"
     "  - backups and archives, until you delete them\n"
     "A present value is never purged.\n";
 
@@ -81,6 +79,7 @@ int cli_versions_purge(struct cli *cli)
     /* Only a node that is too old responds with 404, which does not mean that nothing is kept. */
     if (root == NULL) return code == TRILITH_NOT_FOUND ? TRILITH_ERROR : code;
 
+    bool is_hidden = json_is_true(json_object_get(root, "hidden"));
     if (cli_json_number(root, "purged") > 0) {
         print_result(cli, root);
     } else {
@@ -88,7 +87,15 @@ int cli_versions_purge(struct cli *cli)
                            "of %s%s",
                            is_key ? "" : "any key under ", key_text_of(subject).text);
         (void)fprintf(stderr, "trilith: hint: %s\n", explain_nothing(cli, subject, is_key));
+        if (is_hidden)
+            (void)fputs("trilith: hint: any earlier values in the short history are hidden now\n",
+                        stderr);
         code = TRILITH_NOT_FOUND;
+    }
+    if (!is_hidden && code == TRILITH_OK) {
+        (void)report_error("`get --at` and watches still read the values; repeat the command after "
+                           "`trilith upgrade finish`");
+        code = TRILITH_ERROR;
     }
     json_decref(root);
     return code;

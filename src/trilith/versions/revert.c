@@ -12,7 +12,7 @@
 static bool check_version(const struct cli *cli, const struct trilith_version_index *index)
 {
     uint64_t revision = cli->options->revision;
-    const struct trilith_version *version = revision_find(index, revision);
+    const struct trilith_version *version = revision_find(cli->client, index, revision);
     const char *reason = revision_explain(version);
     if (reason != NULL) {
         return report_error("revision %" PRIu64 " %s; `trilith history` lists the versions",

@@ -55,7 +55,7 @@ CLUSTER_CHANGES = (
     "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
     "put /v1/cluster/members/{address}, post /v1/cluster/reshard, "
     "put /v1/cluster/drains/{address}, delete /v1/cluster/drains/{address}, "
-    "post /v1/cluster/pause-replacement, post /v1/cluster/upgrade"
+    "post /v1/cluster/pause-replacement, post /v1/cluster/read-only, post /v1/cluster/upgrade"
 )
 RESTORE_STEPS = ", ".join(
     f"post /v1/restore/{step}" for step in ("begin", "rows", "seal", "token", "end")
@@ -149,6 +149,7 @@ STATUSES_NOT_TRIED = (
         "post /v1/schedule/claim, post /v1/schedule/record, post /v1/schedule/archived",
     ),
     ("507", "the node with the full disk would need a schedule", "post /v1/schedule/forget"),
+    ("507", "the disk would need less than 2 MiB", "post /v1/cluster/read-only"),
     ("409", "a member would have to run an older version", "post /v1/cluster/upgrade"),
     ("507", "an older version would have to form the cluster", "post /v1/cluster/upgrade"),
     (
@@ -663,6 +664,7 @@ def versions(one, unformed, full, slow, secured):
         for node in (secured, one):
             node.put("%FDa?ttl=1000", "1")
             revisions.append(node.put("%FDa", "2").json()["revision"])
+            node.put("%FDa", "2")
         names = (base64.b64encode(b"\xfd%d" % i).decode() for i in range(8))
         puts = [{"op": "put", "key": name, "key_encoding": "base64", "value": ""} for name in names]
         assert secured.request("POST", "/v1/txn", json.dumps({"then": puts})).status == 200
@@ -680,6 +682,7 @@ def versions(one, unformed, full, slow, secured):
             write_versions,
             ask(200, f"{rules}?{prefix}&count=5&deleted_for=60"),
             ask(409, f"{rules}?{prefix}a&count=5"),
+            ask(409, f"{rules}?prefix=&count=5", Trilith_All_Keys="true"),
             ask(507, f"{rules}?{prefix}&count=5", at=full),
             *failing(f"{rules}?{prefix}&count=5"),
         ],
@@ -890,11 +893,18 @@ def write_as_etcd(node):
 
 def maintenance(unformed, full):
     upgrade, scrub, defrag = "/v1/cluster/upgrade", "/v1/scrub", "/v1/defrag"
+    read_only = "/v1/cluster/read-only"
     return {
         f"post {upgrade}": [
             ask(200, upgrade),
             ask(400, upgrade, []),
             ask(503, upgrade, at=unformed),
+        ],
+        f"post {read_only}": [
+            ask(200, read_only, {"read_only": True, "message": "moving"}),
+            ask(200, read_only, {"read_only": False}),
+            ask(400, read_only, {}),
+            ask(503, read_only, {"read_only": False}, unformed),
         ],
         f"post {scrub}": [ask(202, scrub), ask(400, scrub, []), ask(503, scrub, at=unformed)],
         f"post {defrag}": [

@@ -16,6 +16,7 @@ from lib.damage import data_groups, scrub_node, trilith
 from lib.etcd_api import Gateway
 from lib.secured import add_token, bearer, expect
 from lib.shim import Clock
+from lib.watches import Watch
 
 LAYOUTS = {"single": [], "sharded": ["--shards", "1"]}
 DAY = 86400
@@ -177,6 +178,7 @@ def test_bad_requests_name_their_cause(new_cluster):
         ("PUT", "/v1/version-rules?prefix=a&count=2&deleted_for=0", 400, "deleted_for"),
         ("PUT", "/v1/version-rules?count=2", 400, "prefix"),
         ("PUT", f"/v1/version-rules?count=2&prefix={'a' * 481}", 400, "480"),
+        ("PUT", "/v1/version-rules?count=2&prefix=", 400, "Trilith-All-Keys"),
         ("PUT", "/v1/version-rules?prefix=cfg/a&count=2", 409, "overlaps"),
         ("DELETE", "/v1/versions?prefix=", 400, "prefix"),
         ("DELETE", "/v1/versions", 400, "prefix"),
@@ -187,6 +189,44 @@ def test_bad_requests_name_their_cause(new_cluster):
     ):
         assert text in expect(node.request(method, path), status).json()["error"]["message"], path
     assert [rule["prefix"] for rule in rules_of(node)] == ["cfg/"]
+
+
+def test_a_rule_keeps_its_period_unless_the_request_names_one(new_cluster):
+    [node] = new_cluster(1).nodes
+    periods = [
+        keep(node, "cfg/", *more)[0]["deleted_for"] // DAY
+        for more in ([2], [3, f"&deleted_for={365 * DAY}"], [50], [50, f"&deleted_for={DAY}"])
+    ]
+    assert periods == [30, 365, 365, 1]
+
+
+@layouts
+def test_equal_writes_make_one_version(new_cluster, options):
+    cluster = new_cluster(1, options)
+    [node] = cluster.nodes
+    keep(node, "cfg/", 3)
+    expect(node.put("cfg/a", "good"), 201)
+    with Watch(node, "key=cfg/a") as watch:
+        revisions = [node.put("cfg/a", "same").revision for _ in range(20)]
+        assert [watch.events()[0]["revision"] for _ in revisions] == sorted(set(revisions))
+    node.kill()
+    cluster.wait_ready([node.start()])
+
+    last, same, _ = versions_of(node, "cfg/a")
+    assert (last["revision"], last["repeated"]) == (node.get("cfg/a").revision, True)
+    assert (same["revision"], same["last_revision"]) == (revisions[0], revisions[-1])
+    assert values_of(node, "cfg/a") == [b"same", b"same", b"good"]
+    middle = expect(node.request("GET", path_of("cfg/a", revisions[7])), 200)
+    assert (middle.body, middle.revision) == (b"same", revisions[7])
+
+    # A content type, a TTL and a lease are differences, but a later deadline is none.
+    keep(node, "cfg/", 20)
+    lease = expect(node.request("POST", "/v1/leases?ttl=1000&tag=b"), 201).json()["lease"]
+    for query in "", "", "?ttl=1000", "?ttl=2000", f"?lease={lease}", f"?lease={lease}", "":
+        node.put(f"cfg/%7Bb%7D{query}", "1")
+    node.put("cfg/%7Bb%7D", "1", {"Content-Type": "text/plain"})
+    repeats = ["last_revision" in version for version in versions_of(node, "cfg/{b}")]
+    assert repeats == [False, False, True, True, True]
 
 
 @layouts
@@ -201,18 +241,19 @@ def test_many_keys_are_adopted_purged_and_released(new_cluster, options):
 
     write_all("secret")
     keep(node, "cfg/", 5)
+    assert keep(node, "cfg/", 0) == [] and indexes_of(node) == []
+    assert {int(group["versions_digest"], 16) for group in data_groups(node).values()} == {0}
+
+    keep(node, "cfg/", 5)
     write_all("new")
     items = indexes_of(node, "prefix=cfg/&limit=1000")
     assert [(item["key"], len(item["versions"])) for item in items] == [(key, 2) for key in keys]
 
-    assert node.request("DELETE", "/v1/versions/cfg/0001").json() == {"purged": 1}
+    assert node.request("DELETE", "/v1/versions/cfg/0001").json() == {"purged": 1, "hidden": True}
     assert values_of(node, "cfg/0001") == [b"new", "compacted"]
     assert values_of(node, "cfg/0002") == [b"new", b"secret"]
-    assert node.request("DELETE", "/v1/versions?prefix=cfg/").json() == {"purged": len(keys) - 1}
+    assert node.request("DELETE", "/v1/versions?prefix=cfg/").json()["purged"] == len(keys) - 1
     assert values_of(node, keys[-1]) == [b"new", "compacted"]
-
-    assert keep(node, "cfg/", 0) == [] and indexes_of(node) == []
-    assert {int(group["versions_digest"], 16) for group in data_groups(node).values()} == {0}
 
 
 @pytest.mark.tier(3)
@@ -309,30 +350,60 @@ def start_with_clocks(cluster):
 def test_a_version_has_the_right_time_after_an_idle_day_and_an_election(new_cluster, options):
     cluster = new_cluster(3, options, start=False)
     clocks = start_with_clocks(cluster)
-    keep(cluster.nodes[0], "cfg/", 5, "&deleted_for=7200")
-    expect(cluster.nodes[0].put("cfg/gone", "1"), 201)
-    expect(cluster.nodes[0].request("DELETE", "/v1/kv/cfg/gone"), 200)
+    keep(cluster.nodes[0], "cfg/", 5)
 
-    backups.kill_all(cluster)
-    for node, clock in zip(cluster.nodes, clocks, strict=True):
-        clock.set(DAY)
-        node.start()
-    cluster.wait_ready()
+    restart_at(cluster, clocks, DAY)
     node = cluster.nodes[1]
     began = time.time() + DAY
     expect(node.put("cfg/a", "1"), 201)
     assert began - 2 <= versions_of(node, "cfg/a")[0]["time_us"] / 1e6 <= time.time() + DAY + 2
-    wait_for(lambda: node.request("GET", path_of("cfg/gone")).status == 404, 30, "a sweep")
     assert states_of(node, "POST") == ["ready"]
+
+
+def restart_at(cluster, clocks, offset):
+    """Restarts all nodes with other clocks, so that they cannot notice the jump."""
+    backups.kill_all(cluster)
+    for node, clock in zip(cluster.nodes, clocks, strict=True):
+        clock.set(offset)
+        node.start()
+    cluster.wait_ready()
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+def test_a_jump_of_all_clocks_forgets_no_deleted_key(new_cluster, restarts):
+    cluster = new_cluster(3, start=False)
+    clocks, node = start_with_clocks(cluster), cluster.nodes[0]
+    keep(node, "cfg/", 5)
+    keep(node, "short/", 5, "&deleted_for=1")
+    for key in "cfg/gone", "short/gone":
+        expect(node.put(key, "1"), 201)
+        expect(node.request("DELETE", f"/v1/kv/{key}"), 200)
+    expect(node.put("timer?ttl=2", ""), 201)
+    wait_for(lambda: node.get("timer").status == 404, 30, "two seconds of log time")
+
+    if restarts:
+        restart_at(cluster, clocks, 40 * DAY)
+    for clock in clocks:
+        clock.set(40 * DAY)
+    expect(node.put("cfg/new", "1"), 201)
+    keep(node, "short/", 6)  # This makes a whole pass, which forgets the key whose time is over.
+    assert node.request("GET", path_of("short/gone")).status == 404
+    assert values_of(node, "cfg/gone") == ["delete", b"1"]
+
+    if not restarts:
+        assert versions_of(node, "cfg/new")[0]["time_us"] / 1e6 < time.time() + 60
+        for clock in clocks:
+            clock.set(0)
+        assert states_of(node, "POST") == ["ready", "ready"]
 
 
 def test_a_clock_that_was_far_ahead_withdraws_the_horizon(new_cluster):
     cluster = new_cluster(1, start=False)
-    [node], [clock] = cluster.nodes, start_with_clocks(cluster)
+    [node], clocks = cluster.nodes, start_with_clocks(cluster)
     keep(node, "cfg/", 5)
-    clock.set(365 * DAY)
+    restart_at(cluster, clocks, 365 * DAY)
     expect(node.put("cfg/a", "1"), 201)
-    clock.set(0)
+    restart_at(cluster, clocks, 0)
     assert states_of(node, "POST") == ["clock_set_back"]
     expect(node.put("cfg/a", "2"), 200)
     assert versions_of(node, "cfg/a")[0]["time_us"] <= time.time() * 1e6

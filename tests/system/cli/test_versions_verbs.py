@@ -89,9 +89,10 @@ def test_first_section_of_the_manual_finds_and_undoes_a_change(new_cluster):
     tokens = {name: add_token(node, name, write=["cfg/"]) for name in ("deploy", "ann")}
     page = Path(ROOT, "docs", "versions.md").read_text()
     variables = f"PATH={BUILD}:$PATH TRILITH_ENDPOINTS={cluster.view}"
-    credentials = f"TRILITH_SECRET_FILE={cluster.keys.secret_file}"
+    credentials, since = f"TRILITH_SECRET_FILE={cluster.keys.secret_file}", ""
     for part in transcripts.parse(page.split("\n## ")[1]):
         if part == "<!-- changes -->":
+            since = moment()
             for name, key, value in (
                 ("deploy", "cfg/web.env", "WORKERS=8"),
                 ("deploy", "cfg/db.env", "POOL=4"),
@@ -107,7 +108,7 @@ def test_first_section_of_the_manual_finds_and_undoes_a_change(new_cluster):
                 f"TRILITH_CA={cluster.keys.ca_file} TRILITH_TOKEN_FILE={cluster.dir}/token"
             )
         elif not isinstance(part, str):
-            command, wanted = part
+            command, wanted = part[0].replace("2 days ago", since), part[1]
             found = transcripts.run(f"export {variables} {credentials}; {command}")
             assert transcripts.shape(found) == transcripts.shape(wanted), found
     assert node.get("cfg/web.env").body == b"WORKERS=8"
@@ -247,7 +248,7 @@ def test_purged_value_is_not_shown_and_not_written(keys):
 
     done = keys.run(0, "", "versions", "purge", keys / "k")
     assert done.stdout == b"2\n"
-    for place in ("Raft logs", "short history", "freed pages", "backups", "archives"):
+    for place in ("Raft logs", "freed pages", "backups", "archives"):
         assert place.encode() in done.stderr
     for form in ("table", "json"):
         assert b"secret" not in keys.run(0, "purged", "-o", form, "history", keys / "k").stdout
@@ -255,22 +256,21 @@ def test_purged_value_is_not_shown_and_not_written(keys):
         keys.run(1, "purged", "get", keys / "k", f"--revision={revision}")
         keys.run(1, "purged", "versions", "revert", keys / "k", f"--revision={revision}")
     assert keys.node.get(keys / "k").body == b"present"
-    assert keys.lines("versions", "purge", "--prefix", keys.prefix) == [{"purged": 1}]
+    assert keys.lines("versions", "purge", "--prefix", keys.prefix) == [
+        {"purged": 1, "hidden": True}
+    ]
 
 
-def test_purge_names_what_hides_the_short_history(keys):
+def test_purge_hides_the_short_history(keys):
     keys.keep()
     keys.put("k", "secret")
-    replaced = keys.put("k", "present")
+    keys.put("k", "present")
     get = ("get", keys / "k", "--at", keys.lines("history", keys / "k")[0]["position"])
-    note = keys.run(0, "indefinitely", "versions", "purge", keys / "k").stderr.decode()
-    assert "replace the secret" in note.splitlines()[0] and "etcdctl compaction" in note
-    assert ["position" in line for line in keys.lines("history", keys / "k")] == [False, True]
     keys.run(0, "secret", *get)
-
-    response = keys.node.request("POST", "/v3/kv/compaction", json.dumps({"revision": replaced}))
-    assert (response.status == 200) != keys.is_sharded, response
-    keys.run(*((0, "secret") if keys.is_sharded else (1, "compacted")), *get)
+    note = keys.run(0, "", "versions", "purge", keys / "k").stderr.decode()
+    assert "replace the secret" in note.splitlines()[0]
+    assert ["position" in line for line in keys.lines("history", keys / "k")] == [False, True]
+    keys.run(1, "compacted", *get)
 
 
 def test_purge_of_nothing_fails_and_says_why(keys):
@@ -319,13 +319,13 @@ def test_undo_line_runs_in_a_shell(keys):
 
 def test_undo_line_skips_repetitions_of_the_present_value(keys):
     keys.keep()
-    keys.put("k", "yes")
     good = keys.put("k", "yes")
+    keys.put("k", "yes")
     assert undo_line(keys, keys / "k") is None
-    _, last = keys.put("k", "bad"), keys.put("k", "bad")
+    bad, last = keys.put("k", "bad"), keys.put("k", "bad")
     assert undo_line(keys, keys / "k").endswith(f"--revision {good} --if-match {last}")
     keys.write("POST", "k", query="?op=touch&ttl=1000")
-    assert undo_line(keys, keys / "k").endswith(f"--revision {last} --if-match {last}")
+    assert undo_line(keys, keys / "k").endswith(f"--revision {bad} --if-match {last}")
 
 
 def test_revert_accepts_the_revision_of_the_newest_deletion(keys):
@@ -338,6 +338,58 @@ def test_revert_accepts_the_revision_of_the_newest_deletion(keys):
     keys.run(0, "", *revert, f"--if-match={newest}")
     keys.run(4, "has changed", *revert, f"--if-match={newest}")
     assert keys.node.get(keys / "k").body == b"good"
+
+
+def test_equal_puts_displace_nothing(keys):
+    keys.keep(3)
+    keys.put("k", "good")
+    until = moment()
+    first, middle, *_, last = [keys.put("k", "bad") for _ in range(20)]
+
+    lines = keys.lines("history", keys / "k")
+    assert [line["value"] for line in lines] == ["good", "bad"]
+    assert (lines[1]["revision"], lines[1]["last_revision"]) == (first, last)
+    assert len(keys.lines("versions", "changes", keys.prefix)) == 2
+    assert keys.state("--until", moment()) == {"k": "bad"}
+
+    keys.run(0, "", "versions", "rollback", keys.prefix, "--until", until, "--yes")
+    assert keys.node.get(keys / "k").body == b"good"
+    keys.run(0, "bad", "get", keys / "k", f"--revision={middle}")
+    keys.run(0, "", "versions", "revert", keys / "k", f"--revision={middle}")
+    assert keys.node.get(keys / "k").body == b"bad"
+
+
+def test_changes_name_their_gaps(keys):
+    def changes(code, text, *words):
+        done = keys.run(code, text, "-o", "json", "versions", "changes", keys.prefix, *words)
+        assert text or not done.stderr
+        return len(done.stdout.splitlines())
+
+    keys.put("k", "0")
+    before = moment()
+    keys.keep(3)
+    early = moment()
+    keys.put("k", "1")
+    assert changes(1, "horizon", "--since", before) == 1
+    assert changes(1, "horizon", "--until", before) == 0
+    assert changes(0, "", "--since", early) == 1
+
+    middle = moment()
+    for value in "234":
+        keys.put("k", value)
+    late = moment()
+    keys.put("other", "1")
+    assert changes(1, "displaced", "--since", early, "--until", middle) == 0
+    assert changes(1, f'"{keys / "k"}"', "--since", early) == 4
+    assert changes(0, "displaced") == 4
+    assert changes(0, "", "--since", late) == 1
+
+
+def test_rule_for_all_keys_needs_its_option(new_cluster):
+    nodes = new_cluster(1).nodes
+    expect(2, "--all", nodes, "versions", "keep", "", "--count=5")
+    expect(0, "Keeping 5", nodes, "versions", "keep", "--all", "--count=5")
+    assert nodes[0].request("GET", "/v1/version-rules").json()["rules"][0]["prefix"] == ""
 
 
 def test_since_is_not_in_the_future(keys):
@@ -493,8 +545,9 @@ def test_export_leaves_out_lost_keys_on_request(keys):
     for name in ("kept", "displaced", *purged):
         keys.put(name, "1")
     until = moment()
-    for name in ("displaced", "displaced", *purged):
+    for name in ("displaced", *purged):
         keys.put(name, "2")
+    keys.put("displaced", "3")
     keys.run(0, "", "versions", "purge", "--prefix", keys / "purged")
 
     words = keys.export_words("--until", until, "-")
@@ -638,6 +691,8 @@ def test_author_stays_text():
         ("versions keep p/ --count 1", "2 to 100"),
         ("versions keep p/ --count 101", "0 to 100"),
         ("versions keep p/ --count 0 --deleted-for 1d", "exclude each other"),
+        ("versions keep --count 5", "a prefix or --all"),
+        ("versions keep p/ --all --count 5", "exclude each other"),
         ("versions purge", "a key or --prefix is missing"),
         ("versions purge --prefix=", "--prefix is empty"),
         ("versions purge k --prefix p/", "exclude each other"),

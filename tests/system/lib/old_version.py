@@ -14,8 +14,8 @@ from lib.cluster import run_trilith, wait_for
 # The Git commit of the previous release; see "A release" in CONTRIBUTING.md.
 PREVIOUS_RELEASE = "25e60e87"
 # The Git commit of the last version with the previous format, and that format.
-REVISION = "8df92db6"
-OLD_FORMAT = 8
+REVISION = "25e60e87"
+OLD_FORMAT = 9
 PROGRAMS = ("trilithd", "trilith")
 
 

@@ -155,6 +155,23 @@ def dropped(node):
 # ---- writes without a quorum ----
 
 
+def test_read_only_waits_for_tentative_writes_and_refuses_later_ones(store):
+    store.catch_up()
+    store.cut()
+    store.await_leader()
+    done = run_trilith(store.rest, "read-only", "on", "--timeout", "2s", text=True)
+    assert done.returncode == 6 and store.alone.address in done.stderr, done
+    assert write(store.alone, "late", 1) == (201, True)
+
+    store.heal()
+    assert run_trilith(store.rest, "read-only", "on", "--timeout", "60s").returncode == 0
+    expect(store, {"late": 1})
+    store.catch_up()
+    store.cut()
+    assert write(store.alone, "late", 2) == (409, False)
+    assert unsent_count(store.alone) == 0
+
+
 def test_isolated_node_accepts_writes(store):
     assert write(store.alone, "old", 0) == (201, False)
     store.catch_up()

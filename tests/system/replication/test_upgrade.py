@@ -35,17 +35,15 @@ from lib.secured import add_token, ask, bearer
 from lib.server_process import EXIT_DIR
 from lib.transactions import keys_on_two_nodes, tablet_of, wait_without_attempts
 from lib.upgrade_writer import Writer, increment
+from lib.version_rules import keep_versions
 
 pytestmark = [pytest.mark.needs("history"), pytest.mark.slow]
 
 NEW_FORMAT = OLD_FORMAT + 1
 # The requests that need NEW_FORMAT, as (method, path, body). They must be safe to repeat.
-NEW_REQUESTS = [
-    ("PUT", "/v1/version-rules?prefix=kept/&count=2", None),
-    ("POST", "/v1/version-rules", None),
-    ("DELETE", "/v1/versions?prefix=kept/", None),
-    ("GET", "/v1/leases", None),
-]
+NEW_REQUESTS = [("POST", "/v1/cluster/read-only", '{"read_only":false}')]
+# A cluster of the previous version may still use the format of this commit.
+FORMAT_8_REVISION = "8df92db6"
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
 OUTAGE_S = 5  # the longest time that a write may take while nodes are restarted
 # The seconds for which old and new versions run together. This exceeds the 10 s after which a
@@ -66,6 +64,12 @@ class Settings:
 def old(settings):
     """The directory with the old programs."""
     return os.path.abspath(settings.old or build_old(settings.revision))
+
+
+@pytest.fixture(scope="module")
+def format_8():
+    """The directory with the programs that form a cluster in format 8."""
+    return os.path.abspath(build_old(FORMAT_8_REVISION))
 
 
 def start_old(c, old):
@@ -358,11 +362,52 @@ def finish_upgrade(nodes):
     expect(0, "The upgrade is finished", nodes, "upgrade", "finish")
 
 
-def test_a_retry_spans_the_mark(old, new_cluster):
+def test_versions_and_purges_span_the_mark(old, new_cluster):
+    c = new_cluster(3, start=False)
+    start_old(c, old)
+    node = c.nodes[0]
+    keep_versions(node, "cfg/", 20)
+    secret = node.put("cfg/a", "secret").revision
+
+    def count_versions_after_equal_puts():
+        for each in c.nodes:
+            assert each.put("cfg/a", "same").status == 200
+        return len(expect(0, "", c.nodes, "-o", "json", "history", "cfg/a").splitlines())
+
+    replace(c, [node], program("trilithd"))
+    assert count_versions_after_equal_puts() == 4
+    expect(1, "upgrade finish", [node], "versions", "purge", "cfg/a")
+    wait_equal(c)
+
+    replace(c, c.nodes[1:], program("trilithd"))
+    finish_upgrade(c.nodes)
+    assert count_versions_after_equal_puts() == 4
+    expect(3, "hidden now", [node], "versions", "purge", "cfg/a")
+
+    # The replay of the log must give each entry its original effect.
+    for each in c.nodes:
+        each.kill()
+    c.wait_ready([each.start() for each in c.nodes])
+    assert count_versions_after_equal_puts() == 4
+    assert node.get(f"cfg/a?at={secret}").status == 410
+
+    # The old command line takes the newest revision of the list for that of the key.
+    assert node.put("cfg/a", "bad").status == node.put("cfg/a", "bad").status == 200
+    old_words = os.path.join(old, "trilith"), "-e", c.view
+    shown = subprocess.run([*old_words, "-o", "table", "history", "cfg/a"], capture_output=True)
+    run(
+        *old_words,
+        *re.search("undo the last change: trilith (.*)", shown.stderr.decode())[1].split(),
+    )
+    assert node.get("cfg/a").body == b"same"
+
+
+@pytest.mark.tier(3)
+def test_a_retry_spans_the_mark(format_8, new_cluster):
     """The retries have a format, unlike the first attempts, and would have another effect."""
     c = new_cluster(1, start=False)
     [node] = c.nodes
-    start_old(c, old)
+    start_old(c, format_8)
     first = {"old": append_row(node, "old", "[1]")}
     replace(c, [node], program("trilithd"))
     first["mixed"] = append_row(node, "mixed", "[2]")
@@ -381,11 +426,11 @@ def test_a_retry_spans_the_mark(old, new_cluster):
 
 
 @pytest.mark.tier(3)
-def test_an_intent_spans_the_mark(old, new_cluster):
+def test_an_intent_spans_the_mark(format_8, new_cluster):
     """A part that was prepared before the mark is executed by the old rules."""
     options = ["--shards", "2", "--enable-fault-injection", "--election-timeout", "1s"]
     c = new_cluster(6, options, start=False)
-    start_old(c, old)
+    start_old(c, format_8)
     replace(c, c.nodes, program("trilithd"))
     c.wait_preferred_leaders()
     (key, participant), (home_key, home) = keys_on_two_nodes(c)
@@ -414,7 +459,7 @@ def test_an_intent_spans_the_mark(old, new_cluster):
     delay_followers(4000)
     with ThreadPoolExecutor() as pool:
         pool.submit(transact, "before", key, home_key)
-        wait_for(lambda: tablet_state() == (1, OLD_FORMAT), 10, "the intent")
+        wait_for(lambda: tablet_state() == (1, 8), 10, "the intent")
         finish_upgrade([participant])
         wait_for(lambda: tablet_state() == (1, NEW_FORMAT), 10, "the mark after the intent")
         delay_followers(0)

@@ -1,13 +1,10 @@
 """Follows the upgrade steps of CHANGELOG.md on clusters of the previous build, under load."""
 
 import os
-import signal
 
 import pytest
 
 from lib.cluster import program, wait_for, wait_output
-from lib.etcd_api import Gateway
-from lib.memory import history_reasons
 from lib.old_version import build_old, replace, wait_equal
 from lib.upgrade_writer import Writer
 from lib.watches import Watch
@@ -30,6 +27,7 @@ def test_a_cluster_is_upgraded_without_a_pause(old, new_cluster, is_secured):
     cluster = new_cluster(3, secured=is_secured, start=False)
     for node in cluster.nodes:
         node.env = {"TRILITH_LISTEN": f"0.0.0.0:{node.port}"}
+        node.env |= {} if is_secured else {"TRILITH_OPEN": "yes"}
         node.program = os.path.join(old, "trilithd")
         node.start()
     cluster.wait_ready()
@@ -50,11 +48,9 @@ def test_a_cluster_is_upgraded_without_a_pause(old, new_cluster, is_secured):
     for writer in writers:
         writer.start()
     try:
-        if not is_secured:
-            check_refusal_without_the_variable(cluster)
-            for node in cluster.nodes:
-                node.env["TRILITH_OPEN"] = "yes"
-            restart(cluster.nodes[0], os.path.join(old, "trilithd"))
+        for node in cluster.nodes:
+            node.env["TRILITH_GAP_FILLING"] = "yes"
+        restart(cluster.nodes[0], os.path.join(old, "trilithd"))
         for node in cluster.nodes:
             restart(node, program("trilithd"))
         wait_output(cluster.nodes, [*credentials, "upgrade", "finish"], 0)
@@ -70,33 +66,3 @@ def test_a_cluster_is_upgraded_without_a_pause(old, new_cluster, is_secured):
     cluster.nodes[0].put("watched", "v")
     with Watch(cluster.nodes[1], f"key=watched&since={old_position}") as watch:
         assert watch.events()[0]["value"] == "v"
-
-
-def check_refusal_without_the_variable(cluster):
-    """An operator who skips the step learns of it at the first node, which can be rolled back."""
-    node = cluster.nodes[0]
-    previous, node.program = node.program, program("trilithd")
-    node.kill(signal.SIGTERM)
-    node.start().wait_exit(2)
-    assert "TRILITH_OPEN" in node.log_text() or "--open" in node.log_text()
-    node.program = previous
-    node.start()
-    cluster.wait_ready()
-
-
-def test_old_nodes_accept_the_reports_that_ask_for_the_long_history(old, new_cluster):
-    cluster = new_cluster(3, start=False)
-    aged, watched, other = cluster.nodes
-    aged.program = os.path.join(old, "trilithd")
-    cluster.wait_ready([node.start() for node in cluster.nodes])
-    with Gateway(watched) as client:
-        client.watch(key=b"key")
-        wait_for(lambda: "peer" in history_reasons(other), 10, "the demand")
-        frames = aged.metrics()["trilith_frames_received_total"]
-        wait_for(
-            lambda: aged.metrics()["trilith_frames_received_total"] > frames + 200,
-            30,
-            "many reports",
-        )
-    assert aged.metrics()["trilith_frames_invalid_total"] == 0
-    assert aged.put("key", "value").status == 201 and not history_reasons(aged)

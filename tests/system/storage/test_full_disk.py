@@ -18,6 +18,7 @@ import pytest
 
 from lib.cluster import run_trilith, wait_for
 from lib.disk import MIB, cluster_on_images
+from lib.version_rules import keep_versions
 
 pytestmark = pytest.mark.needs("loop")
 
@@ -25,7 +26,7 @@ CLIENTS = 32
 FILLER = os.urandom(MIB).hex()
 
 Case = collections.namedtuple(
-    "Case", "first_bytes deletes later_bytes overwrites options", defaults=[False, ()]
+    "Case", "first_bytes deletes later_bytes overwrites options rule", defaults=[False, (), False]
 )
 CASES = {
     # The free pages are not adjacent, so the large values cannot use them.
@@ -37,6 +38,8 @@ CASES = {
     "no_deletions": Case(500_000, False, 500_000),
     "small_rows": Case(600, True, 500_000),  # These deletions copy pages, and free none.
     "long_log": Case(30_000, True, 500_000, options=("--log-retain", "4GiB")),
+    "rule": Case(30_000, True, 500_000, rule=True),
+    "rule_overwrites": Case(3000, True, 500_000, overwrites=True, rule=True),
 }
 
 
@@ -128,6 +131,8 @@ def variants():
     tiers = {
         ("few_keys", "plain"): pytest.mark.tier(3),
         ("scattered", "shards"): pytest.mark.tier(3),
+        ("rule", "plain"): pytest.mark.tier(3),
+        ("rule_overwrites", "shards"): pytest.mark.tier(3),
     }
     for name, kind in itertools.product(CASES, ("plain", "shards")):
         tier = tiers.get((name, kind), pytest.mark.tier(4))
@@ -149,6 +154,8 @@ def test_deletions_return_the_space(settings, name, shards):
             )
             return min(free)
 
+        if case.rule:
+            keep_versions(cluster.nodes[0], "k", 20)
         keys = map("k{:07}".format, itertools.count())
         fill(cluster, sizes, keys, case.first_bytes)
         report("filled")
@@ -169,6 +176,9 @@ def test_deletions_return_the_space(settings, name, shards):
         report("deleted")
         done = run_trilith(cluster.nodes, "delete", "--prefix", "k", text=True)
         assert done.returncode == 0, done
+        if case.rule:
+            done = run_trilith(cluster.nodes, "versions", "keep", "k", "--count=0", timeout=600)
+            assert done.returncode == 0, done
         sizes.clear()
         cluster.wait_flushed()
         report("emptied")
