@@ -194,6 +194,14 @@ groups:
           summary: "{{ $labels.instance }}: a log commit has taken longer than half a second"
           description: "A leader with such a disk transfers its leadership. After a commit of 20 s the node exits."
 
+      - alert: TrilithReadOnly
+        expr: max without (group) (trilith_read_only) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the cluster is still read-only"
+          description: "`trilith status` shows the reason, and `trilith read-only off` lets the cluster accept writes again."
+
       - alert: TrilithNoFreeSpace
         expr: trilith_has_free_space == 0
         for: 1m

@@ -22,9 +22,11 @@ static struct cli_table table;
 /* Reports that the history has nothing to list, and returns the exit code. */
 static int report_nothing(const struct history_reader *reader, const char *what)
 {
-    (void)fprintf(stderr, "trilith: history: the history has no %s%s\n", what,
-                  reader->trimmed != 0 ? "; it is too short to show older changes, so use a backup"
-                                       : "");
+    (void)fprintf(
+        stderr, "trilith: history: the history has no %s%s\n", what,
+        reader->trimmed != 0
+            ? "; it is too short to show older changes, or they were purged, so use a backup"
+            : "");
     return TRILITH_NOT_FOUND;
 }
 

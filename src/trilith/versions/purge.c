@@ -87,9 +87,11 @@ int cli_versions_purge(struct cli *cli)
                            "of %s%s",
                            is_key ? "" : "any key under ", key_text_of(subject).text);
         (void)fprintf(stderr, "trilith: hint: %s\n", explain_nothing(cli, subject, is_key));
-        if (is_hidden)
-            (void)fputs("trilith: hint: any earlier values in the short history are hidden now\n",
+        if (is_hidden) {
+            (void)fputs("trilith: hint: any earlier values in the short history are hidden now, "
+                        "but logs and backups keep them, so replace a secret\n",
                         stderr);
+        }
         code = TRILITH_NOT_FOUND;
     }
     if (!is_hidden && code == TRILITH_OK) {

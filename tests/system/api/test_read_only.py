@@ -156,6 +156,7 @@ def test_the_state_is_shown_survives_a_crash_and_is_not_restored(shared, nodes, 
     assert f"is read-only: {MESSAGE}" in run_trilith(nodes, "status", text=True).stdout
     status = json.loads(backups.expect(5, "", nodes, "-o", "json", "status").stdout)
     assert status["read_only"]["message"] == MESSAGE
+    assert any(on for name, on in nodes[2].metrics().items() if "_read_only{" in name)
 
     backups.expect(0, "Saved", nodes, "backup", tmp_path / "backup")
     with Cluster(1, shared.options) as target:

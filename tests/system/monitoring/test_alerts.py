@@ -60,6 +60,7 @@ CAUSES = {
     "TrilithDiskSlow": {r"_log_commit_seconds_bucket\{.*le=\"\+Inf\"": RISES},
     "TrilithDiskSaturated": {r"^trilith_disk_saturated\{": ONE},
     "TrilithDiskStalls": {r"_log_commits_slow_total\{": RISES},
+    "TrilithReadOnly": {r"^trilith_read_only\{": ONE},
     "TrilithNoFreeSpace": {r"^trilith_has_free_space\{": ZERO},
     "TrilithDiskFillsUp": {r"^trilith_free_bytes\{": f"20000000000-200000000x{STEPS}"},
     "TrilithMapNearlyFull": {r"_map_used_bytes\{.*group=\"1\"": f"1000000000000x{STEPS}"},
