@@ -41,7 +41,7 @@ static uint64_t value_bytes_of(const struct kv_outlook *outlook, const struct co
 static void add_op(const struct kv_outlook *outlook, const struct command *command,
                    const struct txn_op *op, struct effect *effect)
 {
-    if (op->type == COMMAND_TXN) {
+    if (op->nested != NULL) {
         struct effect branches[TXN_BRANCHES_COUNT] = {};
         for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
             for (uint32_t i = 0; i < op->nested->ops_count[branch]; i++)
@@ -91,7 +91,7 @@ uint64_t kv_effect_bytes(const struct kv_outlook *outlook, const struct command 
     }
 
     struct txn *txn = txn_of_command(command);
-    const struct txn_op op = {.type = txn != NULL ? COMMAND_TXN : command->type,
+    const struct txn_op op = {.type = command->type,
                               .key = command->key,
                               .content_type = command->content_type,
                               .value = command->value,

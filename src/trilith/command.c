@@ -580,6 +580,7 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     bool has_expiry = options->write.ttl_s != 0 || options->write.lease != 0;
     if (cli->args_count < verb->args_min) return "an argument is missing";
     if (has_key && cli->args[0][0] == '\0') return "an argument is empty";
+    if (options->scan.at != NULL && options->scan.at[0] == '\0') return "--at is empty";
 
     if (verb->sources != 0)
         return has_key && cli->args[cli->args_count - 1][0] == '\0' ? "an argument is empty" : NULL;

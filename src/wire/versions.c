@@ -413,8 +413,8 @@ void purges_add(struct purges *purges, struct purge purge, raft_index index)
 
 uint64_t purges_find(const struct purges *purges, struct bytes key, uint64_t revision)
 {
-    for (uint32_t i = purges->count; i-- > 0 && purges->all[i].revision >= revision;) {
-        const struct purge *purge = &purges->all[i];
+    for (uint32_t i = purges->count; i > 0 && purges->all[i - 1].revision >= revision; i--) {
+        const struct purge *purge = &purges->all[i - 1];
         if (bytes_are_within(key, purge->start, purge->end)) return purge->revision;
     }
     return 0;

@@ -67,6 +67,8 @@ void read_only_serve(struct exchange *exchange)
         respond_refusal(exchange, REFUSAL_READ_ONLY_BODY);
     } else if (!http_has_cluster(exchange->server)) {
         respond_failure(exchange, failure_of_err(TL_ERR_STARTING));
+    } else if (request->command.is_read_only != 0 && node_is_restoring(exchange->server->node)) {
+        respond_refusal(exchange, REFUSAL_RESTORING); /* It was meant for the old cluster. */
     } else {
         exchange_write_group_once(exchange, request->group, &request->command, on_written);
     }

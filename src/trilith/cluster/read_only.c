@@ -115,8 +115,8 @@ static int send_request(const struct cli *cli, bool is_on)
 
     char *body = json_dumps(request, JSON_COMPACT);
     struct trilith_response response;
-    enum trilith_status status;
-    json_decref(cli_post_json(cli->client, "/v1/cluster/read-only", body, &response, &status));
+    enum trilith_status status = trilith_request(cli->client, "POST", "/v1/cluster/read-only", body,
+                                                 strlen(body), cli_json_headers, true, &response);
     free(body);
     json_decref(request);
 
@@ -126,7 +126,7 @@ static int send_request(const struct cli *cli, bool is_on)
         status = TRILITH_ERROR;
     } else if (status != TRILITH_OK) {
         (void)cli_report(&response, status, report_verb());
-        if (status != TRILITH_ERROR)
+        if (status == TRILITH_UNKNOWN)
             (void)report_error("some tablets may have changed; repeat the command");
     }
     trilith_response_clear(&response);

@@ -417,6 +417,7 @@ static enum import_step convert_plain_entry(struct import_input *input, struct i
     struct import_end end;
     enum import_kind kind =
         import_row_parse((const char *)input->item.data, input->item.count, out_row, &end, reason);
+    input->is_scan |= kind == IMPORT_ROW && out_row->is_scan;
     if (kind == IMPORT_ROW && !input->is_chosen && input->encoded_count == input->entries_count)
         input->encoded_count +=
             is_encoded(&out_row->key, true) && is_encoded(&out_row->value, false);

@@ -3,6 +3,8 @@
 #include "dialect.h"
 
 #include <fnmatch.h>
+#include <limits.h>
+#include <stdio.h>
 #include <string.h>
 
 #include "trilith/base/assert.h"
@@ -151,8 +153,15 @@ static struct kind find_kind(const char *path, struct bytes text)
 {
     if (path == NULL) return (struct kind){};
     const char *slash = strrchr(path, '/');
-    for (size_t i = 0; i < TL_COUNT_OF(kinds); i++) {
-        if (has_name(&kinds[i], slash != NULL ? slash + 1 : path)) return kinds[i];
+    char name[NAME_MAX + 1];
+    (void)snprintf(name, sizeof name, "%s", slash != NULL ? slash + 1 : path);
+
+    /* An unknown ending, such as .example or .j2, may follow the one that shows the format. */
+    for (char *end = strchr(name, '\0'); end != NULL; end = strrchr(name, '.')) {
+        *end = '\0';
+        for (size_t i = 0; i < TL_COUNT_OF(kinds); i++) {
+            if (has_name(&kinds[i], name)) return kinds[i];
+        }
     }
     for (size_t i = 0; i < TL_COUNT_OF(kinds); i++) {
         if (kinds[i].beginning != NULL && bytes_have_prefix(text, bytes_of(kinds[i].beginning)))

@@ -77,8 +77,11 @@ static void refuse_line(struct env_file *file, const struct dialect *dialect,
                       dialect->name != NULL ? "" : " of TOML, an INI file or a systemd unit");
         end_refusal(file, dialect, "; convert the file to JSON");
     } else {
-        strbuf_printf(&file->error, "line %u: %s", config->line, (const char *)config->error.data);
-        end_refusal(file, dialect, "");
+        /* The advice after a semicolon, such as to add quotes, suits only .env files. */
+        const char *error = (const char *)config->error.data;
+        size_t count = dialect->name != NULL ? strcspn(error, ";") : strlen(error);
+        strbuf_printf(&file->error, "line %u: %.*s", config->line, (int)count, error);
+        end_refusal(file, dialect, dialect->name != NULL ? "; convert the file to JSON" : "");
     }
 }
 

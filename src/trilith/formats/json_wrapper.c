@@ -13,6 +13,9 @@ constexpr size_t SIGNS_MAX = 4;
 
 #define ENTRY "[]" /* the name under which an element of an array or a line is surveyed */
 #define IN_BASE64 "to_entries[] | .encoding = \"base64\""
+/* The ciphertexts of AWS begin with these characters. */
+#define DECRYPTED \
+    "if .Value | startswith(\"AQICAH\") then error(\"use --with-decryption\") else . end"
 
 /* A sign is a path of members, which leads through the first element of each array. The name *
  * stands for any member. After = follows the beginning of the value's JSON text. */
@@ -50,8 +53,9 @@ static const struct wrapper wrappers[] = {
     {"a ConfigMap of Kubernetes, as from kubectl", {"apiVersion", "kind=\"ConfigMap\""}, ".data"},
     {"a list of Kubernetes, as from kubectl",
      {"apiVersion", "kind", "items/data={"},
-     "[.items[] | (.type != null) as $secret | .data // {} | "
-     "to_entries[] | if $secret then .encoding = \"base64\" else . end]"},
+     "[.items[] | .metadata.name as $name | (.type != null) as $secret | "
+     "((.data // {} | if $secret then " IN_BASE64 " else to_entries[] end), "
+     "(.binaryData // {} | " IN_BASE64 ")) | .key = \"\\($name)/\\(.key)\"]"},
     {"an object of Kubernetes, as from kubectl", {"apiVersion", "kind", "metadata={"}, NULL},
     {"the output of docker inspect",
      {ENTRY "/Id", ENTRY "/Config/Env"},
@@ -63,12 +67,13 @@ static const struct wrapper wrappers[] = {
     {"only one page of AWS Parameter Store", {"Parameters=[", "NextToken=\""}, NULL},
     {"the output of AWS Parameter Store",
      {"Parameters/Name", "Parameters/Value"},
-     ".Parameters | map({key: (.Name | ltrimstr(\"/\")), value: .Value})"},
+     "if .InvalidParameters[0] then error(\"a parameter is missing\") else .Parameters end | "
+     "map(" DECRYPTED " | {key: (.Name | ltrimstr(\"/\")), value: .Value})"},
     {"a list of AWS Parameter Store, which has no values", {"Parameters/Name"}, NULL},
     {"an empty list of AWS Parameter Store", {"Parameters=[]"}, NULL},
     {"the output of AWS Parameter Store",
      {"Parameter/Name", "Parameter/Value"},
-     ".Parameter | {(.Name | ltrimstr(\"/\")): .Value}"},
+     ".Parameter | " DECRYPTED " | {(.Name | ltrimstr(\"/\")): .Value}"},
     {"a secret of AWS Secrets Manager", {"Name", "SecretString=\"{"}, ".SecretString | fromjson"},
     {"a secret of AWS Secrets Manager", {"Name", "SecretString"}, "{(.Name): .SecretString}"},
     {"a secret of AWS Secrets Manager",

@@ -36,12 +36,17 @@ static struct bytes first_line(struct bytes text)
     return newline != NULL ? bytes_make(text.data, (size_t)(newline + 1 - text.data)) : text;
 }
 
+/* Adds a line with escapes for its control characters, so that no change is invisible. */
 static void add_line(struct strbuf *out, char sign, struct bytes line)
 {
     strbuf_printf(out, "    %c", sign);
     for (size_t i = 0; i < line.count && line.data[i] != '\n'; i++) {
-        char plain = cli_plain_byte(line.data, line.count, i);
-        strbuf_add_byte(out, line.data[i] == '\t' ? '\t' : (uint8_t)plain);
+        uint8_t byte = line.data[i];
+        if (byte == '\t' || byte == (uint8_t)cli_plain_byte(line.data, line.count, i)) {
+            strbuf_add_byte(out, byte);
+        } else {
+            strbuf_printf(out, "\\%03o", byte);
+        }
     }
     strbuf_add_byte(out, '\n');
 }

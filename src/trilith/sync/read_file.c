@@ -61,8 +61,8 @@ static bool rows_check_complete(const struct rows *rows)
     if (input->is_scan && rows->cli->options->format == NULL) {
         return report_error("%s is the output of a scan, which looks complete even if the scan has "
                             "failed; use `trilith export --prefix PREFIX -` instead, or --format "
-                            "lines if the scan has exited with 0",
-                            rows->name);
+                            "%s if the scan has exited with 0",
+                            rows->name, import_format_name(input->format));
     }
     return input->format != IMPORT_ETCD || input->position == 0 || input->values_count > 0 ||
            report_error("no entry of %s has a value, as with etcdctl get --keys-only", rows->name);

@@ -8,6 +8,7 @@
 
 static const char copies_note[] =
     "trilith: versions: if a value was a secret, replace the secret, because copies remain in:\n"
+    "  - the short history of a node that is down or cut off, until it has caught up\n"
     "  - the Raft logs, until the nodes discard those entries\n"
     "  - the nodes' files, as hidden events and freed pages, until those are reused\n"
     "  - backups and archives, until you delete them\n"
@@ -18,7 +19,8 @@ static const char *explain_nothing(const struct cli *cli, struct bytes subject, 
 {
     static const char present[] =
         "a present value is never purged; overwrite or delete the key, and purge again";
-    static const char unknown[] = "check the spelling; `trilith versions list` shows the rules";
+    static const char unknown[] =
+        "check the spelling, unless the key has no rule; `trilith versions list` shows the rules";
     if (!is_key) return indexes_exist(cli, subject) ? present : unknown;
 
     struct trilith_response response;
@@ -94,9 +96,10 @@ int cli_versions_purge(struct cli *cli)
         }
         code = TRILITH_NOT_FOUND;
     }
-    if (!is_hidden && code == TRILITH_OK) {
-        (void)report_error("`get --at` and watches still read the values; repeat the command after "
-                           "`trilith upgrade finish`");
+    if (!is_hidden) {
+        (void)report_error(
+            "`get --at` and watches still read earlier values; repeat the command after "
+            "`trilith upgrade finish`");
         code = TRILITH_ERROR;
     }
     json_decref(root);

@@ -680,9 +680,8 @@ def versions(one, unformed, full, slow, secured):
     return {
         "put /v1/version-rules": [
             write_versions,
-            ask(200, f"{rules}?{prefix}&count=5&deleted_for=60"),
+            ask(200, f"{rules}?{prefix}&count=5&deleted_for=60", Trilith_All_Keys="true"),
             ask(409, f"{rules}?{prefix}a&count=5"),
-            ask(409, f"{rules}?prefix=&count=5", Trilith_All_Keys="true"),
             ask(507, f"{rules}?{prefix}&count=5", at=full),
             *failing(f"{rules}?{prefix}&count=5"),
         ],

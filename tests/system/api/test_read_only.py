@@ -164,6 +164,18 @@ def test_the_state_is_shown_survives_a_crash_and_is_not_restored(shared, nodes, 
         expect(target.nodes[0].put("kept", "2"), 200)
 
 
+def test_a_request_without_a_quorum_has_an_unknown_outcome(new_cluster):
+    cluster = new_cluster(2, ["--election-timeout", "2s"])
+    leader, [follower] = cluster.leader(), cluster.followers()
+    follower.pause()
+    backups.expect(6, "repeat the command", [leader], "read-only", "on", "--timeout", "1s")
+
+
+def test_a_cluster_that_awaits_a_restore_stays_writable():
+    with backups.restore_target(1) as target:
+        backups.expect(5, "restor", target.nodes, "read-only", "on", "--timeout", "1s")
+
+
 def test_only_an_administrator_changes_the_state_with_a_plain_message(new_cluster):
     [node] = new_cluster(1, secured=True).nodes
     writer = bearer(add_token(node, "writer", write=["k"]))

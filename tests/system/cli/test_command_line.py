@@ -32,7 +32,7 @@ def test_help_lists_the_verbs_and_their_own_options():
     assert short == offline("help") and len(short.splitlines()) <= 67
     assert text.index("  get KEY ") < text.index("  version ") < text.index("--endpoints"), text
     assert "--ttl" not in options_of(text) and "--ttl" in offline("--usage")
-    for verb in set(re.findall(r"^  ([a-z]+)", text, re.MULTILINE)):
+    for verb in set(re.findall(r"^  ([a-z][a-z-]*)", text, re.MULTILINE)):
         own = offline(verb, "--help")
         assert own == offline("help", verb) and f"\n  {verb} " in own
         assert verb in short.split()
@@ -78,7 +78,7 @@ def assert_is_parsed(words, directory):
 
 @pytest.mark.tier(2)
 def test_each_verb_and_action_has_a_valid_example(tmp_path):
-    rows = re.findall(r"(?m)^  ([a-z]+(?: [a-z][\w-]*)?)", offline("help", "all"))
+    rows = re.findall(r"(?m)^  ([a-z][a-z-]*(?: [a-z][\w-]*)?)", offline("help", "all"))
     verbs = {row.split()[0] for row in rows}
     examples = examples_of(offline("-h") + "".join(offline(verb, "-h") for verb in verbs))
     assert len(rows) > 60

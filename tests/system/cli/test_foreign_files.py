@@ -27,13 +27,15 @@ def members(value, **more):
 
 
 def kubernetes(kind, **more):
-    return {"apiVersion": "v1", "kind": kind, "metadata": {}, **more}
+    return {"apiVersion": "v1", "kind": kind, "metadata": {"name": "a"}, **more}
 
 
 VAULT = {"lease_duration": 0, "renewable": False}
 VERSION = {"version": 3, "created_time": "2027-01-09T10:00:00Z"}
 OUTPUTS = members("value", sensitive=False, type="string")
 SECRET = kubernetes("Secret", data=ENCODED, type="Opaque")
+MIXED = kubernetes("ConfigMap", data=HOST, binaryData={"PORT": ENCODED["PORT"]})
+LISTED = {f"a/{name}": value for name, value in KEYS.items()}
 LAMBDA = {"FunctionName": "shop", "Environment": {"Variables": KEYS}}
 TASK = {"containerDefinitions": [{"environment": entries("name")}]}
 STACK = {"StackName": "shop", "Outputs": entries("OutputKey", "OutputValue")}
@@ -49,9 +51,9 @@ WRAPPERS = [
     ("Terraform", {"terraform_version": "1", "values": {"outputs": OUTPUTS}}, KEYS),
     ("Secret", SECRET, KEYS),
     ("ConfigMap", kubernetes("ConfigMap", data=KEYS), KEYS),
-    ("ConfigMap", kubernetes("ConfigMap", data=HOST, binaryData={"PORT": ENCODED["PORT"]}), KEYS),
-    ("kubectl", kubernetes("List", items=[SECRET]), KEYS),
-    ("kubectl", kubernetes("List", items=[kubernetes("ConfigMap", data=KEYS)]), KEYS),
+    ("ConfigMap", MIXED, KEYS),
+    ("kubectl", kubernetes("List", items=[SECRET]), LISTED),
+    ("kubectl", kubernetes("List", items=[MIXED]), LISTED),
     ("docker inspect", [{"Id": "1", "Config": {"Env": [*ENV, "A=b=c"]}}], KEYS | {"A": "b=c"}),
     ("docker inspect", {"Id": "1", "Config": {"Env": ENV}}, KEYS),
     ("Parameter Store", {"Parameters": entries("Name", "Value")}, KEYS),
@@ -121,17 +123,28 @@ def test_a_wrapper_is_refused_with_the_command_that_yields_its_keys(keys, index)
     assert keys.values() == expected
 
 
+@pytest.mark.needs("jq")
+@pytest.mark.parametrize("value, missing", [("db1", ["PORT"]), ("AQICAHhQ", [])])
+def test_the_command_for_missing_or_encrypted_parameters_fails(keys, value, missing):
+    document = {"Parameters": [{"Name": "HOST", "Value": value}], "InvalidParameters": missing}
+    data = json.dumps(document).encode()
+    with pytest.raises(subprocess.CalledProcessError):
+        convert(keys.sync(1, "Parameter Store", "-", "--yes", input=data), data)
+
+
 def test_a_sync_keeps_the_prefix_if_its_input_is_an_error_or_endless(keys):
     keys.put("HOST", "db1")
     keys.sync(1, "error document", "-", "--yes", input=b'{"errors":["sealed"]}')
     error = keys.get("absent").body
     keys.sync(1, "error document", "-", "--yes", input=error)
+    page = json.dumps(entries(revision=1, version=1)).encode()
+    keys.sync(1, "output of a scan", "-", "--yes", input=page)
     keys.sync(1, "does not end", "-", "--yes", input=b'{"a":"' + b"x" * (33 << 20))
     assert keys.values() == HOST
 
 
 def test_the_name_of_a_file_tells_its_format(keys, tmp_path):
-    path = tmp_path / "shop.properties"
+    path = tmp_path / "shop.properties.example"
     path.write_text("hall=Hall #2\n")
     keys.run(1, "Java properties", "import", "--add-prefix", keys.text, path)
     keys.sync(1, "Java properties", path, "--yes")

@@ -19,7 +19,9 @@ def options_in_help(name):
     text = help_of(name)
     if name == "trilith":  # It lists a verb's options only in that verb's help.
         text = subprocess.check_output([program(name), "help", "all"], text=True)
-        text += "".join(help_of(name, verb) for verb in set(re.findall(r"(?m)^  ([a-z]+)", text)))
+        text += "".join(
+            help_of(name, verb) for verb in set(re.findall(r"(?m)^  ([a-z][a-z-]*)", text))
+        )
     return set(re.findall(r"(?m)^ {1,6}(?:-[a-zA-Z?], )?(--[a-z0-9-]*)", text))
 
 

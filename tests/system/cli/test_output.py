@@ -1,6 +1,7 @@
 """Tests the output that scripts read line by line, and the ends of lines of JSON."""
 
 import json
+import re
 import subprocess
 from urllib.parse import quote
 
@@ -101,6 +102,7 @@ def test_direction_controls_are_masked_for_people_and_kept_for_programs(node, tm
         ["sync", str(tmp_path), "order/", "--dry-run", "--diff"],
     ):
         shown = run_trilith([node], "-o", "table", *words).stdout.decode()
+        shown = re.sub(r"\\[0-7]{3}", ".", shown)  # A diff has escapes in place of dots.
         assert "pay ...01.. \u0645\u06cc\u200c\u0631" in shown, shown
         assert not {"\u2067", "\u200f"} & set(shown), shown
 

@@ -137,7 +137,9 @@ def test_lost_key_is_refused_or_left_as_it_is(keys):
     for name in ("a", "displaced", "purged"):
         keys.put(name, "old")
     until = moment(keys)
-    for name in ("a", "purged", *["displaced"] * 4):
+    for number in range(3):
+        keys.put("displaced", str(number))
+    for name in ("a", "purged", "displaced"):
         keys.put(name, "new")
     keys.run(0, "Purged 1", "-o", "table", "versions", "purge", keys / "purged", "--yes")
 

@@ -88,7 +88,14 @@ def test_diff_shows_the_changed_lines_as_plain_text(keys, tmp_path):
     files = {"a": "1\n\x1b[2J\n\t5\n4\n", "b": "x\n", "c": b"\0", "d": "1\n", "e\x1b\n": "new"}
     output = keys.sync(4, "", write_tree(tmp_path, files), "--dry-run", "--diff")
     assert output.replace(keys.text, "").splitlines()[:-1] == [
-        *("change  a (8 -> 12 bytes)", "    @ line 2", "    -2", "    -3", "    +.[2J", "    +\t5"),
+        *(
+            "change  a (8 -> 12 bytes)",
+            "    @ line 2",
+            "    -2",
+            "    -3",
+            "    +\\033[2J",
+            "    +\t5",
+        ),
         *("change  b (1 -> 2 bytes)", "    -x", "    +x", "    (the final newline is added)"),
         *("change  c (4 -> 1 byte)", "    (not text; -o json shows the values)"),
         *("change  d (4 -> 2 bytes)", "    @ line 2", "    -1"),

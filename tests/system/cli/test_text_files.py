@@ -70,7 +70,9 @@ def convert(command, data):
 def test_each_format_is_imported(node, name):
     trilith(node, "import", "--add-prefix", "a/", "-", data=FORMATS[name].encode())
     trilith(node, "import", "--add-prefix", "b/", "-", data=from_windows(FORMATS[name]))
-    trilith(node, "import", "--add-prefix", "c/", "--format", name, "-", data=FORMATS[name].encode())
+    trilith(
+        node, "import", "--add-prefix", "c/", "--format", name, "-", data=FORMATS[name].encode()
+    )
     assert rows(node) == {f"{p}/{key}": value for p in "abc" for key, value in ROWS.items()}
 
 

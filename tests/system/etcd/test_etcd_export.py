@@ -294,7 +294,7 @@ def test_a_write_during_the_export_fails_it(new_cluster):
             data = process.stdout.read(1)
             write()
             Path(snapshot_of(cluster)).write_bytes(data + process.stdout.read())
-            assert process.wait() == 1 and b"stop the programs" in process.stderr.read()
+            assert process.wait() == 1 and b"during the export" in process.stderr.read()
         done = restore_snapshot(cluster.dir, os.path.join(tempfile.mkdtemp(dir=cluster.dir), "d"))
         assert done.returncode != 0 and b"missing hash" in done.stderr, done
 
@@ -303,7 +303,7 @@ def test_a_write_during_the_export_fails_it(new_cluster):
         check(lambda: client.must("put", key=b"late"), [], "--etcd", f"http://{etcd.address}")
     check(lambda: node.put("late", "value"), [node])
     with Proxy(node, "/v3/lease/timetolive", lambda: node.put("later", "value")) as proxy:
-        refused(cluster, 1, "stop the programs", nodes=[proxy])
+        refused(cluster, 1, "read-only on", nodes=[proxy])
 
 
 @pytest.mark.tier(3)

@@ -334,7 +334,7 @@ def machine():
 
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         run("mount", "--bind", directory, DATA)
-        with contextlib.chdir(DATA):  # Some commands write files to the current directory.
+        with contextlib.chdir(tempfile.mkdtemp(dir=DATA)):  # Some commands write files there.
             yield
         run("umount", DATA)
 
