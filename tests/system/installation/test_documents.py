@@ -334,8 +334,7 @@ def machine():
 
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         run("mount", "--bind", directory, DATA)
-        with contextlib.chdir(tempfile.mkdtemp(dir=DATA)):  # Some commands write files there.
-            yield
+        yield
         run("umount", DATA)
 
 
@@ -347,7 +346,8 @@ def test_the_commands_print_what_the_page_shows(machine, page):
     # Splitting the Markdown yields groups of four: prose, a code block's language, its commands,
     # and their output.
     pieces = FENCE.split(text)
-    with Setting() as setting:
+    # Some commands write files to the current directory.
+    with contextlib.chdir(tempfile.mkdtemp(dir=DATA)), Setting() as setting:
         for between, kind, body, response in itertools.zip_longest(
             *(pieces[i::4] for i in range(4))
         ):
