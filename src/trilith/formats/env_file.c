@@ -7,6 +7,7 @@
 #include "dialect.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/config_file.h"
+#include "trilith/base/utf8.h"
 
 static struct bytes bytes_of_string(const json_t *string)
 {
@@ -77,11 +78,13 @@ static void refuse_line(struct env_file *file, const struct dialect *dialect,
                       dialect->name != NULL ? "" : " of TOML, an INI file or a systemd unit");
         end_refusal(file, dialect, "; convert the file to JSON");
     } else {
-        /* The advice after a semicolon, such as to add quotes, suits only .env files. */
+        /* The advice after a semicolon, such as to add quotes, suits only .env files, unless it
+         * concerns the encoding. */
         const char *error = (const char *)config->error.data;
-        size_t count = dialect->name != NULL ? strcspn(error, ";") : strlen(error);
+        bool is_suited = dialect->name == NULL || strstr(error, UTF8_ADVICE_LATIN) != NULL;
+        size_t count = is_suited ? strlen(error) : strcspn(error, ";");
         strbuf_printf(&file->error, "line %u: %.*s", config->line, (int)count, error);
-        end_refusal(file, dialect, dialect->name != NULL ? "; convert the file to JSON" : "");
+        end_refusal(file, dialect, is_suited ? "" : "; convert the file to JSON");
     }
 }
 
