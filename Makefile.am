@@ -71,6 +71,7 @@ CLEANFILES += version.h
 
 # Each layer is a library. The lowest comes first, and a layer that calls a higher one does not link.
 include src/base/local.mk
+include src/encoding/local.mk
 include src/security/local.mk
 include src/wire/local.mk
 include src/raft/local.mk
@@ -95,7 +96,7 @@ help:
 .PHONY: help
 
 # The prerequisites are the generated files that sources include.
-compile-commands: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
+compile-commands: version.h src/http/ui_files.inc src/encoding/etcd.pb-c.c
 	@$(srcdir)/scripts/compile-commands.py -f Makefile -f $(srcdir)/tests/fuzz/programs.mk $(PROGRAMS) \
 	    $(check_PROGRAMS) $(EXTRA_PROGRAMS) fuzz-programs
 .PHONY: compile-commands
@@ -113,7 +114,7 @@ deb:
 lint:
 	@status=0; for test in $(lint_tests); do \
 	    srcdir='$(srcdir)' builddir=. $(srcdir)/$$test || test $$? -eq 77 || status=1; done; exit $$status
-clang-tidy: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
+clang-tidy: version.h src/http/ui_files.inc src/encoding/etcd.pb-c.c
 	@$(srcdir)/tests/lint/new_code.py clang-tidy -std=c23 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
 	    $(libstore_a_CPPFLAGS) $(libtrilith_a_CPPFLAGS) $(trilith_CPPFLAGS) $(tests_unit_test_client_CPPFLAGS) \
 	    -I$(top_srcdir)/tests/lib -I$(top_srcdir)/src/trilith -I$(top_srcdir)/src/trilithd $(CPPFLAGS)

@@ -126,8 +126,6 @@ libhttp_a_SOURCES += \
 libhttp_a_SOURCES += \
     src/http/syntax/failure.c src/http/syntax/failure.h \
     src/http/syntax/items.c \
-    src/http/syntax/json.c src/http/syntax/json.h \
-    src/http/syntax/json_reader.c src/http/syntax/json_reader.h \
     src/http/syntax/parse.c src/http/syntax/parse.h \
     src/http/syntax/syntax.h \
     src/http/syntax/text.c src/http/syntax/text.h
@@ -135,14 +133,7 @@ libhttp_a_SOURCES += \
 libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS) $(NGHTTP2_CFLAGS) \
     $(PROTOBUF_C_CFLAGS) --embed-dir=$(top_srcdir)/src/dashboard --embed-dir=$(CHART_JS_DIR)
 EXTRA_DIST += $(ui_files)
-
-# protobuf-c's compiler generates the structs of etcd's messages.
-nodist_libhttp_a_SOURCES = src/http/etcd/etcd.pb-c.c
-src/http/etcd/etcd.pb-c.c: src/http/etcd/etcd.proto
-	$(AM_V_GEN)$(MKDIR_P) $(@D) && $(PROTOC_C) --proto_path=$(top_srcdir)/src/http/etcd --c_out=$(@D) $<
-$(libhttp_a_OBJECTS) $(tests_unit_test_etcd_message_OBJECTS): | src/http/etcd/etcd.pb-c.c
-EXTRA_DIST += src/http/etcd/etcd.proto
-CLEANFILES += src/http/etcd/etcd.pb-c.c src/http/etcd/etcd.pb-c.h
+$(libhttp_a_OBJECTS) $(tests_unit_test_etcd_message_OBJECTS): | src/encoding/etcd.pb-c.c
 
 # The dashboard is part of the program. Each file and its compressed copy are embedded in arrays, which make up an
 # element of ui_files[]. gzip -n stores no time, so the result is reproducible.

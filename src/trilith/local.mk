@@ -77,12 +77,9 @@ libcli_a_SOURCES += src/trilith/deliver/exec.c src/trilith/deliver/generation.c 
     src/trilith/deliver/generation.h src/trilith/deliver/mirror.c src/trilith/deliver/mirror_dir.c \
     src/trilith/deliver/mirror_dir.h src/trilith/deliver/program.c src/trilith/deliver/program.h \
     src/trilith/deliver/tree.c src/trilith/deliver/tree.h
-# An import reads its rows with the JSON reader of the server.
-libcli_a_SOURCES += src/http/syntax/json.c src/http/syntax/json_reader.c src/http/syntax/parse.c
 # Only the command line uses gRPC, so this file is not in libtrilith.
 libcli_a_SOURCES += src/client/client_grpc.c include/trilith/client/client_grpc.h
-nodist_libcli_a_SOURCES = src/http/etcd/etcd.pb-c.c
-$(libcli_a_OBJECTS): | src/http/etcd/etcd.pb-c.c
+$(libcli_a_OBJECTS): | src/encoding/etcd.pb-c.c
 libcli_a_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     $(OPENSSL_CFLAGS) $(CURL_CFLAGS) $(PROTOBUF_C_CFLAGS)
 
@@ -94,8 +91,8 @@ trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c sr
     src/trilith/shell/shell_complete.c src/trilith/shell/shell_editor.c src/trilith/shell/shell_line.c \
     src/trilith/shell/shell_verbs.c
 trilith_CPPFLAGS = $(libcli_a_CPPFLAGS)
-trilith_LDADD = libcli.a libbackup.a libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) \
-    $(JANSSON_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) \
+trilith_LDADD = libcli.a libbackup.a libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libencoding.a libbase.a \
+    $(CURL_LIBS) $(JANSSON_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) \
     $(OPENSSL_LIBS) $(PROTOBUF_C_LIBS) -lm
 
 dist_man_MANS += docs/trilith.1

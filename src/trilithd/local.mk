@@ -10,6 +10,6 @@ trilithd_SOURCES += src/trilithd/notify.c src/trilithd/notify.h src/trilithd/bac
 trilithd_SOURCES += src/trilithd/heap.c src/trilithd/heap.h
 trilithd_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS)
 trilithd_LDADD = libhttp.a libnet.a libnode.a libplacement.a libkv.a libstore.a libraft.a libwire.a \
-    libsecurity.a libbase.a $(OPENSSL_LIBS) \
+    libsecurity.a libencoding.a libbase.a $(OPENSSL_LIBS) \
     $(H2O_LIBS) $(UV_LIBS) $(LMDB_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) \
     $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) -lpthread -lm -ldl

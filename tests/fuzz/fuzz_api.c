@@ -15,7 +15,7 @@
 #include "fake_server.h"
 #include "src/http/protocol/http2_head.h"
 #include "src/http/router/router.h"
-#include "src/http/syntax/json.h"
+#include "trilith/encoding/json.h"
 
 /* The number of event loop iterations after which an unfinished request is abandoned. */
 #define TURNS_MAX 8u

@@ -9,10 +9,10 @@
 #include "src/http/kv/txn_parse.h"
 #include "src/http/protocol/chunks.h"
 #include "src/http/protocol/head.h"
-#include "src/http/syntax/json.h"
-#include "src/http/syntax/json_reader.h"
 #include "src/http/syntax/text.h"
 #include "trilith/base/utf8.h"
+#include "trilith/encoding/json.h"
+#include "trilith/encoding/json_reader.h"
 
 /* A limit for the values of a transaction that is small enough for the fuzzer to exceed. */
 #define SMALL_VALUE_BYTES 256u

@@ -10,8 +10,9 @@ replay_programs = $(subst /fuzz_,/replay_,$(fuzz_programs))
 fuzz-programs: $(fuzz_programs)
 
 # Only the code with the inner loops is optimized, because instrumented code takes long to optimize.
-fuzz.build/src/base/%.o fuzz.build/src/wire/%.o fuzz.build/src/http/syntax/%.o: fuzz_optimization = -O1
-fuzz.build/%.o: %.c | src/http/etcd/etcd.pb-c.c src/http/ui_files.inc
+fuzz.build/src/base/%.o fuzz.build/src/encoding/%.o fuzz.build/src/wire/%.o \
+    fuzz.build/src/http/syntax/%.o: fuzz_optimization = -O1
+fuzz.build/%.o: %.c | src/encoding/etcd.pb-c.c src/http/ui_files.inc
 	$(AM_V_CC)$(MKDIR_P) $(@D) && $(FUZZ_CC) -std=c23 -g1 $(fuzz_optimization) $(fuzz_flags) \
 	    $(TL_WARNINGS) $(filter -W%,$(CFLAGS)) $(DEFS) -I. -I$(srcdir) $(libhttp_a_CPPFLAGS) $(CURL_CFLAGS) \
 	    $(OPENSSL_CFLAGS) -MMD -MP -c -o $@ $<
@@ -50,7 +51,8 @@ $(fuzz_programs): fuzz.build/%: fuzz.build/tests/fuzz/%.o $(call fuzz_objects,$(
 cli_replays = fuzz.build/replay_backup fuzz.build/replay_client
 $(cli_replays): libcli.a libbackup.a libtrilith.a
 $(filter-out $(cli_replays),$(replay_programs)): libhttp.a libnet.a
-$(replay_programs): fuzz.build/replay_%: fuzz.build/tests/fuzz/fuzz_%.o libstore.a libwire.a libsecurity.a libbase.a
+$(replay_programs): fuzz.build/replay_%: fuzz.build/tests/fuzz/fuzz_%.o libstore.a libwire.a libsecurity.a \
+    libencoding.a libbase.a
 
 # The test code that both programs of a target link.
 both_programs = $(1:%=fuzz.build/fuzz_%) $(1:%=fuzz.build/replay_%)
@@ -60,8 +62,8 @@ $(call both_programs,api connection security): $(call fuzz_objects,$(key_files_s
 $(call both_programs,backup wire): fuzz.build/tests/fuzz/zero_hash.o
 
 # The instrumented code of each target.
-syntax_sources = $(addprefix src/http/syntax/,failure.c json.c json_reader.c parse.c text.c)
-server_sources = $(libhttp_a_SOURCES) $(nodist_libhttp_a_SOURCES) $(libwire_a_SOURCES) \
+syntax_sources = $(addprefix src/http/syntax/,failure.c parse.c text.c) $(libencoding_a_SOURCES)
+server_sources = $(libhttp_a_SOURCES) $(libencoding_a_SOURCES) $(nodist_libencoding_a_SOURCES) $(libwire_a_SOURCES) \
     $(libsecurity_a_SOURCES) src/net/admission.c src/net/listener.c \
     src/net/address_list.c $(filter src/store/memtable/%,$(libstore_a_SOURCES)) src/store/view/revision_scan.c
 fuzz.build/fuzz_api: $(call fuzz_objects,$(server_sources))
@@ -71,10 +73,10 @@ fuzz.build/fuzz_backup: $(call fuzz_objects,$(libwire_a_SOURCES) src/backup/back
 fuzz.build/fuzz_client: $(call fuzz_objects,$(trilith_literal_sources) src/trilith/common/report.c \
     $(addprefix src/trilith/,common/items.c common/output.c export/import_input.c export/import_row.c) \
     src/trilith/export/import_format.c $(formats_sources) \
-    $(addprefix src/http/syntax/,json.c json_reader.c parse.c) \
+    $(libencoding_a_SOURCES) \
     $(libtrilith_a_SOURCES))
 fuzz.build/fuzz_connection: $(call fuzz_objects,$(server_sources) tests/fuzz/guarded_parser.c) $(h2o_objects)
-fuzz.build/fuzz_etcd: $(call fuzz_objects,$(etcd_message_sources) $(nodist_libhttp_a_SOURCES) $(syntax_sources))
+fuzz.build/fuzz_etcd: $(call fuzz_objects,$(etcd_message_sources) $(nodist_libencoding_a_SOURCES) $(syntax_sources))
 fuzz.build/fuzz_http: $(call fuzz_objects,$(libwire_a_SOURCES) $(syntax_sources) \
     $(addprefix src/http/,kv/txn_parse.c protocol/chunks.c protocol/head.c))
 fuzz.build/fuzz_security: $(call fuzz_objects,$(libsecurity_a_SOURCES))

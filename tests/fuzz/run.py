@@ -30,7 +30,7 @@ PARSERS = {
     "connection": "http/protocol/*.c deps/picohttpparser/*.c lib/http1.c lib/core/headers.c "
     "lib/core/request.c lib/common/url.c",
     "etcd": "http/etcd/message*.c",
-    "http": "http/protocol/*.c http/syntax/json*.c http/kv/txn_parse.c",
+    "http": "http/protocol/*.c encoding/json*.c http/kv/txn_parse.c",
     "security": "security/secret.c security/tls.c",
     "wire": "wire/*.c",
 }

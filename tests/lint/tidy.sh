@@ -61,7 +61,7 @@ errors=$(
     # shellcheck disable=SC2086 # The list is split into files.
     awk '
         BEGIN {
-            n = split("base security wire raft store kv placement node net http trilithd", order, " ")
+            n = split("base encoding security wire raft store kv placement node net http trilithd", order, " ")
             for (i = 1; i <= n; i++) rank[order[i]] = i
             confined["lmdb.h"] = "store"
             confined["uv.h"] = "net http trilithd bench"
@@ -82,6 +82,14 @@ errors=$(
                 print where name " is confined to: backup trilith"
             if (module == "backup" && name ~ /^(\.\.|src|trilith)\// && name !~ /^trilith\/(base|wire|store|kv|backup)\//)
                 print where "layering: backup may not include " name
+            # A path must not lead into the folder of another layer, except to the header generated from etcd.proto.
+            depth = path[1] == "src" ? split(FILENAME, path, "/") - 3 : 0
+            climbed = name
+            if (gsub(/\.\.\//, "", climbed) > depth || (name ~ /^src\// && name != "src/encoding/etcd.pb-c.h" &&
+                    index(name, "src/" module "/") != 1))
+                print where "layering: " name " is private to another layer; use a header of include/trilith"
+            if (name ~ /^trilith\/http\// && !listed("http trilithd", module))
+                print where name " is confined to: http trilithd"
             if (name == "h2o.h" && FILENAME !~ /^src\/http\/(protocol\/|server\.c)/)
                 print where "h2o.h is confined to src/http/protocol and src/http/server.c"
             if (path[1] == "src" && index(impure, " " name " ") && index(pure, " " module " "))

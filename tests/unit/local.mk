@@ -17,6 +17,12 @@ tests_unit_test_base_SOURCES = tests/unit/base/test_address.c tests/unit/base/te
 tests_unit_test_base_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_base_LDADD = libbase.a $(UNIT_LIBS)
 
+# ---- encoding ----
+check_PROGRAMS += tests/unit/test_encoding
+tests_unit_test_encoding_SOURCES = tests/unit/encoding/test_json.c tests/unit/encoding/test_json_reader.c
+tests_unit_test_encoding_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS)
+tests_unit_test_encoding_LDADD = libencoding.a libbase.a $(JANSSON_LIBS) $(UNIT_LIBS)
+
 # ---- security ----
 check_PROGRAMS += tests/unit/test_security
 tests_unit_test_security_SOURCES = $(key_files_sources) tests/fuzz/fuzz_security.c \
@@ -217,7 +223,6 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
     tests/unit/http/http_client.c tests/unit/http/test_http_causal.c \
     tests/unit/http/test_http_connection.c tests/unit/http/test_http_failure.c \
     tests/unit/http/test_http_faults.c tests/unit/http/test_http_head.c \
-    tests/unit/http/test_http_json.c tests/unit/http/test_http_json_reader.c \
     tests/unit/http/test_http_key_value_store.c tests/unit/http/test_http_key_value_store_view.c \
     tests/unit/http/test_http_keys.c tests/unit/http/test_http_kv.c \
     tests/unit/http/test_http_kvs.c tests/unit/http/test_http_leader.c \
@@ -234,7 +239,7 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
     tests/unit/http/test_http_watch.c tests/unit/http/fake_node.h tests/unit/http/http_client.h
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \
     $(NGHTTP2_CFLAGS) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
-tests_unit_test_http_LDADD = libhttp.a libnet.a libstore.a libwire.a libsecurity.a libbase.a \
+tests_unit_test_http_LDADD = libhttp.a libnet.a libstore.a libwire.a libsecurity.a libencoding.a libbase.a \
     $(H2O_LIBS) $(UV_LIBS) $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
 
 check_PROGRAMS += tests/unit/test_http2_memory
@@ -313,7 +318,7 @@ tests_unit_test_import_row_SOURCES = src/trilith/export/import_row.c src/trilith
     $(formats_sources) tests/unit/trilith/test_import_input.c
 tests_unit_test_import_row_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS) \
     $(CRITERION_CFLAGS)
-tests_unit_test_import_row_LDADD = libhttp.a libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
+tests_unit_test_import_row_LDADD = libtrilith.a libencoding.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
     $(OPENSSL_LIBS) $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_past_select
 tests_unit_test_past_select_SOURCES = tests/unit/trilith/test_past_select.c

@@ -1,10 +1,12 @@
-/* ascii.h - white space, hex digits and percent escapes, independent of the locale.
+/* ascii.h - white space, comparisons, hex digits and percent escapes, independent of the locale.
  *
  * Thread:     pure.
  */
 
 #ifndef TL_ASCII_H
 #define TL_ASCII_H
+
+#include <strings.h>
 
 #include "trilith/base/buf.h"
 
@@ -16,6 +18,25 @@ static inline bool ascii_is_blank(int c)
 static inline bool ascii_is_json_space(int c)
 {
     return c == ' ' || c == '\t' || c == '\n' || c == '\r';
+}
+
+static inline bool text_is(struct bytes text, const char *expected)
+{
+    return bytes_equal(text, bytes_of(expected));
+}
+
+static inline bool text_is_nocase(struct bytes text, const char *expected)
+{
+    size_t count = strlen(expected);
+    return text.count == count && strncasecmp((const char *)text.data, expected, count) == 0;
+}
+
+/* Returns the text without leading and trailing spaces and tabs. */
+static inline struct bytes text_trim(struct bytes text)
+{
+    while (text.count > 0 && ascii_is_blank(text.data[0])) text = bytes_skip(text, 1);
+    while (text.count > 0 && ascii_is_blank(text.data[text.count - 1])) text.count--;
+    return text;
 }
 
 /* Returns the value of a hex digit, or -1 for another byte. Uses a table, because branches on the

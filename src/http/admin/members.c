@@ -8,11 +8,11 @@
 
 #include "../overview/overview.h"
 #include "../status/shards.h"
-#include "../syntax/json_reader.h"
 
 #include <jansson.h>
 
 #include "trilith/base/address.h"
+#include "trilith/encoding/json_reader.h"
 
 #define PREFIX "/v1/cluster/members/"
 #define AWAIT_NS 60000000000ull

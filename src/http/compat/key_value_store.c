@@ -11,8 +11,8 @@
 #include "key_value_store.h"
 
 #include "causal.h"
-#include "../syntax/json_reader.h"
 #include "../status/shards.h"
+#include "trilith/encoding/json_reader.h"
 
 #define PATH "/key-value-store"
 #define KEY_POINTS_MAX 50u

@@ -2,9 +2,9 @@
 
 #include "compat.h"
 
-#include "../syntax/json_reader.h"
 #include "key_value_store.h"
 #include "../status/shards.h"
+#include "trilith/encoding/json_reader.h"
 
 #define PREFIX "/key-value-store-shard/"
 #define RESPONSE_BYTES 256u

@@ -9,9 +9,9 @@
 #include "compat.h"
 
 #include "causal.h"
-#include "../syntax/json_reader.h"
 #include "key_value_store.h"
 #include "trilith/base/address.h"
+#include "trilith/encoding/json_reader.h"
 
 #define VIEW_BYTES 512u /* enough for a typical response */
 

@@ -10,7 +10,7 @@
 #define TL_HTTP_ETCD_MESSAGE_H
 
 #include "../syntax/syntax.h"
-#include "src/http/etcd/etcd.pb-c.h"
+#include "src/encoding/etcd.pb-c.h"
 
 enum encoding { ENCODING_PROTOBUF, ENCODING_JSON };
 

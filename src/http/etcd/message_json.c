@@ -6,8 +6,8 @@
 
 #include <ctype.h>
 
-#include "../syntax/json_reader.h"
 #include "message.h"
+#include "trilith/encoding/json_reader.h"
 
 /* The nesting limit of messages. A transaction needs two for each level. */
 #define DEPTH_MAX (4u * TXN_DEPTH_MAX)

@@ -7,10 +7,10 @@
 
 #include "txn_parse.h"
 
-#include "../syntax/json.h"
-#include "../syntax/json_reader.h"
 #include "../syntax/parse.h"
 #include "../syntax/text.h"
+#include "trilith/encoding/json.h"
+#include "trilith/encoding/json_reader.h"
 
 #define MESSAGE_BYTES 96u
 

@@ -13,8 +13,8 @@
 
 #include "overview.h"
 
-#include "../syntax/json_reader.h"
 #include "trilith/base/alloc.h"
+#include "trilith/encoding/json_reader.h"
 
 #define NS_PER_MS UINT64_C(1000000)
 /* Indexes in inquirer.rounds. The first two rounds hold reports and cluster events; each of the

@@ -8,7 +8,7 @@
 #ifndef TL_HTTP_FAILURE_H
 #define TL_HTTP_FAILURE_H
 
-#include "json.h"
+#include "trilith/encoding/json.h"
 #include "trilith/wire/command.h"
 
 struct failure {

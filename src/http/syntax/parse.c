@@ -1,9 +1,10 @@
-/* parse.c - parses input of clients: escapes, queries, numbers and header values. */
+/* parse.c - parses input of clients: escapes, queries, numbers, header values and JSON bodies. */
 
 #include "parse.h"
 
+#include <jansson.h>
+
 #include "trilith/base/duration.h"
-#include "trilith/base/codec.h"
 
 /* Decodes source from *at up to `end`, or to the end of an escape that begins before `end`. A '+'
  * is decoded as `plus`. */
@@ -214,79 +215,26 @@ bool parse_consistency(struct bytes text, enum node_consistency *out_consistency
     return false;
 }
 
-struct bytes text_trim(struct bytes text)
-{
-    size_t begin = 0;
-    size_t end = text.count;
-    while (begin < end && ascii_is_blank(text.data[begin])) begin++;
-    while (end > begin && ascii_is_blank(text.data[end - 1])) end--;
-    return slice(text, begin, end);
-}
-
-/* Returns the media type without its parameters. */
-static struct bytes media_type_of(struct bytes content_type)
-{
-    return text_trim(slice(content_type, 0, find_byte(content_type, ';')));
-}
-
-bool media_type_is(struct bytes content_type, const char *media_type)
-{
-    return text_is_nocase(media_type_of(content_type), media_type);
-}
-
-bool media_type_is_valid(struct bytes content_type)
-{
-    struct bytes type = media_type_of(content_type);
-    size_t slash = find_byte(type, '/');
-    if (slash == 0 || slash + 1 >= type.count) return false;
-    for (size_t i = 0; i < type.count; i++) {
-        if (ascii_is_blank(type.data[i]) || (type.data[i] == '/' && i != slash)) return false;
-    }
-    for (size_t i = 0; i < content_type.count; i++) {
-        uint8_t byte = content_type.data[i];
-        if ((byte < ' ' && byte != '\t') || byte >= 0x7f) return false;
-    }
-    return true;
-}
-
 struct bytes content_type_to_send(struct bytes stored)
 {
     return media_type_is_valid(stored) ? stored : bytes_make(NULL, 0);
 }
 
-#define EACH_BYTE(byte) ((byte) * 0x0101010101010101u)
-
-/* Sets bit 7 of the first byte that needs an escape. Bits of later bytes may be wrong, because the
- * subtractions borrow from them. */
-static uint64_t mark_escaped(uint64_t word)
+static json_t *load(struct bytes text, size_t further_flags)
 {
-    uint64_t is_control = word - EACH_BYTE(0x20u);
-    uint64_t is_quote = (word ^ EACH_BYTE('"')) - EACH_BYTE(1u);
-    uint64_t is_backslash = (word ^ EACH_BYTE('\\')) - EACH_BYTE(1u);
-    return (is_control | is_quote | is_backslash) & ~word & EACH_BYTE(0x80u);
+    /* Integers beyond 64 bits are JSON too. A NUL byte is not, but jansson treats it as the end of
+     * the text. */
+    const size_t flags = JSON_DECODE_ANY | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL;
+    if (text.count == 0 || memchr(text.data, 0, text.count) != NULL) return NULL;
+    return json_loadb((const char *)text.data, text.count, flags | further_flags, NULL);
 }
 
-/* GCC and clang keep this type in one vector register on processors that have them. */
-typedef uint8_t byte_block [[gnu::vector_size(16)]];
-
-static bool needs_escape(const uint8_t *data)
+struct json_t *json_parse(struct bytes text)
 {
-    byte_block block;
-    memcpy(&block, data, sizeof block);
-    byte_block marks = (byte_block)((block < 0x20) | (block == '"') | (block == '\\'));
-    uint64_t halves[2];
-    memcpy(halves, &marks, sizeof halves);
-    return (halves[0] | halves[1]) != 0;
+    return load(text, 0);
 }
 
-size_t json_plain_run(const uint8_t *data, size_t count)
+struct json_t *json_parse_unique(struct bytes text)
 {
-    size_t at = 0;
-    while (at + sizeof(byte_block) <= count && !needs_escape(data + at)) at += sizeof(byte_block);
-    for (; at + sizeof(uint64_t) <= count; at += sizeof(uint64_t)) {
-        uint64_t marks = mark_escaped(get_u64(data + at));
-        if (marks != 0) return at + (size_t)__builtin_ctzll(marks) / 8;
-    }
-    while (at < count && data[at] >= 0x20 && data[at] != '"' && data[at] != '\\') at++;
-    return at;
+    return load(text, JSON_REJECT_DUPLICATES);
 }

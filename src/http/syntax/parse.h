@@ -1,4 +1,4 @@
-/* parse.h - parses input of clients: escapes, queries, numbers, header values.
+/* parse.h - parses input of clients: escapes, queries, numbers, header values, JSON bodies.
  *
  * Role:       The functions accept any bytes; for invalid input they return false and change
  *             nothing. They do not depend on h2o.
@@ -13,6 +13,8 @@
 #include "trilith/base/decimal.h"
 #include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"
+#include "trilith/encoding/json.h"
+#include "trilith/encoding/media_type.h"
 
 /* Decodes %XX once; '+' stays as it is. out_bytes holds source.count bytes and may be the source.
  * Returns false if a '%' is not followed by two hex digits. */
@@ -67,31 +69,16 @@ bool codings_have(struct bytes text, const char *coding);
 
 bool parse_consistency(struct bytes text, enum node_consistency *out_consistency);
 
-static inline bool text_is(struct bytes text, const char *expected)
-{
-    return bytes_equal(text, bytes_of(expected));
-}
-
-static inline bool text_is_nocase(struct bytes text, const char *expected)
-{
-    size_t count = strlen(expected);
-    return text.count == count && strncasecmp((const char *)text.data, expected, count) == 0;
-}
-
-/* Returns the text without leading and trailing spaces and tabs. */
-struct bytes text_trim(struct bytes text);
-
-/* Returns whether a Content-Type names this media type; parameters and case do not matter. */
-bool media_type_is(struct bytes content_type, const char *media_type);
-/* Returns whether the text is type/subtype, with or without parameters. Only visible ASCII and
- * blanks are allowed, because the text is sent in a header again. */
-bool media_type_is_valid(struct bytes content_type);
 /* Returns the content type of a stored row for a header; empty if it is invalid, because a restored
  * row may have any bytes there. */
 struct bytes content_type_to_send(struct bytes stored);
 
-/* Returns the number of bytes at the beginning that need no escape in a JSON string: no quote,
- * backslash or control character. */
-size_t json_plain_run(const uint8_t *data, size_t count);
+struct json_t;
+
+/* Parses a JSON text of any type. Returns NULL if it is invalid. The caller releases the
+ * reference. */
+struct json_t *json_parse(struct bytes text);
+/* Like json_parse(), but an object that repeats a name is invalid. */
+struct json_t *json_parse_unique(struct bytes text);
 
 #endif

@@ -8,7 +8,6 @@
 #define TL_HTTP_SYNTAX_H
 
 #include "failure.h"
-#include "json.h"
 #include "parse.h"
 #include "text.h"
 

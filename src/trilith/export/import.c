@@ -46,12 +46,12 @@
 #include "../common/report.h"
 #include "../common/retry.h"
 #include "../cluster/cluster.h"
-#include "../../http/syntax/json_reader.h"
 #include "trilith/backup/backup_file.h"
 #include "trilith/base/clock.h"
 #include "trilith/base/hash.h"
 #include "trilith/base/progress.h"
 #include "trilith/client/client_pool.h"
+#include "trilith/encoding/json_reader.h"
 #include "trilith/wire/tablet.h"
 
 #define BATCH_ROWS_MAX 128u /* the most operations that every version accepts in a transaction */

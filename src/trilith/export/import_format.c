@@ -6,8 +6,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "../../http/syntax/parse.h"
 #include "../formats/dialect.h"
+#include "trilith/base/ascii.h"
 
 static const char *const format_names[] = {[IMPORT_EXPORT] = "export", [IMPORT_LINES] = "lines",
                                            [IMPORT_ARRAY] = "array",   [IMPORT_OBJECT] = "object",

@@ -18,8 +18,10 @@
 #include <string.h>
 #include <sys/stat.h>
 
-#include "../../http/syntax/parse.h"
 #include "trilith/base/alloc.h"
+#include "trilith/base/ascii.h"
+#include "trilith/base/base64.h"
+#include "trilith/base/utf8.h"
 
 [[gnu::format(printf, 3, 4)]] static enum import_step explain(enum import_step step, char *reason,
                                                               const char *format, ...)

@@ -10,10 +10,10 @@
 
 #include <stdio.h>
 
-#include "../../http/syntax/json.h"
 #include "../formats/env_file.h"
 #include "../formats/json_wrapper.h"
 #include "import_format.h"
+#include "trilith/encoding/json.h"
 
 /* The largest value fits even if each byte is written as \u0000. */
 #define IMPORT_ITEM_BYTES_MAX (16u * 1024u * 1024u)

@@ -13,10 +13,13 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "../../http/syntax/json.h"
-#include "../../http/syntax/json_reader.h"
-#include "../../http/syntax/parse.h"
 #include "trilith/base/alloc.h"
+#include "trilith/base/ascii.h"
+#include "trilith/base/base64.h"
+#include "trilith/base/decimal.h"
+#include "trilith/base/utf8.h"
+#include "trilith/encoding/json.h"
+#include "trilith/encoding/json_reader.h"
 #include "trilith/wire/lease.h"
 #include "trilith/wire/row.h"
 

@@ -4,8 +4,8 @@
 
 #include <string.h>
 
-#include "../../http/syntax/json_reader.h"
-#include "../../http/syntax/parse.h"
+#include "trilith/base/ascii.h"
+#include "trilith/encoding/json_reader.h"
 
 /* A wrapper has few members, so the further members of a large object cost nothing. */
 constexpr uint32_t MEMBERS_MAX = 64;

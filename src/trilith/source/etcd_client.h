@@ -9,7 +9,7 @@
 #define TRILITH_ETCD_CLIENT_H
 
 #include "../common/cli.h"
-#include "src/http/etcd/etcd.pb-c.h"
+#include "src/encoding/etcd.pb-c.h"
 #include "trilith/base/strbuf.h"
 #include "trilith/client/client_grpc.h"
 

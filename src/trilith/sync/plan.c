@@ -4,12 +4,12 @@
 
 #include <inttypes.h>
 
-#include "../../http/syntax/json.h"
-#include "../../http/syntax/parse.h"
 #include "../common/report.h"
 #include "../keys/prefix.h"
 #include "../versions/indexes.h"
 #include "trilith/base/alloc.h"
+#include "trilith/encoding/json.h"
+#include "trilith/encoding/media_type.h"
 #include "trilith/wire/row.h"
 
 #define NAMED_KEYS_MAX 10u

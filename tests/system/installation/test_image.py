@@ -100,7 +100,7 @@ def test_the_context_has_the_files_of_the_build(tmp_path):
                 ), f"COPY: .dockerignore hides {source}"
 
     needed = files_of_build()
-    assert {"src/trilithd/main.c", "include/trilith/client.h", "src/http/etcd/etcd.proto"} <= needed
+    assert {"src/trilithd/main.c", "include/trilith/client.h", "src/encoding/etcd.proto"} <= needed
     assert [name for name in needed if not os.path.exists(f"{context}/{name}")] == []
 
 

@@ -123,7 +123,7 @@ STREAMS = ("watch", "keepalive")
 def read_schema():
     """Parses etcd.proto. Returns the names of each enum's values, and the type, number and
     repetition of each message's fields."""
-    with open(os.path.join(ROOT, "src/http/etcd/etcd.proto")) as file:
+    with open(os.path.join(ROOT, "src/encoding/etcd.proto")) as file:
         text = file.read()
     enums = {
         name: re.findall(r"(\w+) = \d+", body)

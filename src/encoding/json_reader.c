@@ -1,8 +1,9 @@
 /* json_reader.c - a cursor over JSON that has been validated, so it needs no error handling. */
 
-#include "json_reader.h"
+#include "trilith/encoding/json_reader.h"
 
-#include "parse.h"
+#include "trilith/base/ascii.h"
+#include "trilith/encoding/json.h"
 
 struct json_reader json_reader_make(struct bytes valid_text)
 {

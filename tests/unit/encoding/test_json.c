@@ -3,11 +3,11 @@
 #include <jansson.h>
 #include <stdlib.h>
 
-#include "src/http/syntax/json.h"
 #include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
+#include "trilith/encoding/json.h"
 
-Test(http_json, json_is_any_one_text)
+Test(json, json_is_any_one_text)
 {
     static const char *const good[] = {"1",
                                        " null ",
@@ -77,7 +77,7 @@ Test(http_json, json_is_any_one_text)
     cr_assert_not(json_is_valid(bytes_make("1\0", 2)));
 }
 
-Test(http_json, string_list_is_an_array_of_strings_only)
+Test(json, string_list_is_an_array_of_strings_only)
 {
     static const char *const good[] = {"[]", " [ ] ", "[\"a\"]", "[ \"a\\\"]\" ,\t\"\" ]\n",
                                        "[\"\\\\\",\"b\"]"};
@@ -91,7 +91,7 @@ Test(http_json, string_list_is_an_array_of_strings_only)
     }
 }
 
-Test(http_json, nesting_has_a_limit)
+Test(json, nesting_has_a_limit)
 {
     char text[2 * JSON_DEPTH_MAX + 2];
     memset(text, '[', JSON_DEPTH_MAX);
@@ -104,7 +104,7 @@ Test(http_json, nesting_has_a_limit)
 
 /* The JSON validator must agree with jansson on random, mostly invalid texts. The texts avoid
  * well-formed numbers and names that jansson cannot represent. */
-Test(http_json, judges_as_jansson_does)
+Test(json, judges_as_jansson_does)
 {
     static const char *const pieces[] = {"{",  "}",    "[",  "]", ",",       ":",     "\"a\"", "1",
                                          "-2", "null", "  ", "0", "\"\\n\"", "false", "3.5"};
@@ -120,7 +120,7 @@ Test(http_json, judges_as_jansson_does)
             memcpy(text + count, piece, strlen(piece));
             count += strlen(piece);
         }
-        json_t *json = json_parse(bytes_make(text, count));
+        json_t *json = json_loadb(text, count, JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL, NULL);
         cr_assert_eq(json_is_valid(bytes_make(text, count)), json != NULL, "%.*s", (int)count,
                      text);
         valid_count += json != NULL;

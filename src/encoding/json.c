@@ -1,11 +1,12 @@
 /* json.c - checks a JSON text in one pass, with one bit per level instead of recursion. */
 
-#include "json.h"
+#include "trilith/encoding/json.h"
 
-#include <jansson.h>
 #include <stdio.h>
 
-#include "parse.h"
+#include "trilith/base/ascii.h"
+#include "trilith/base/codec.h"
+#include "trilith/base/utf8.h"
 
 /* Why a scan has failed at its current byte. Only FAULT_SYNTAX violates the grammar. */
 enum fault { FAULT_SYNTAX, FAULT_DEPTH, FAULT_ENCODING, FAULT_SURROGATE };
@@ -351,21 +352,39 @@ bool json_is_string_list(struct bytes json)
     }
 }
 
-static json_t *load(struct bytes text, size_t further_flags)
+#define EACH_BYTE(byte) ((byte) * 0x0101010101010101u)
+
+/* Sets bit 7 of the first byte that needs an escape. Bits of later bytes may be wrong, because the
+ * subtractions borrow from them. */
+static uint64_t mark_escaped(uint64_t word)
 {
-    /* Integers beyond 64 bits are JSON too. A NUL byte is not, but jansson treats it as the end of
-     * the text. */
-    const size_t flags = JSON_DECODE_ANY | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL;
-    if (text.count == 0 || memchr(text.data, 0, text.count) != NULL) return NULL;
-    return json_loadb((const char *)text.data, text.count, flags | further_flags, NULL);
+    uint64_t is_control = word - EACH_BYTE(0x20u);
+    uint64_t is_quote = (word ^ EACH_BYTE('"')) - EACH_BYTE(1u);
+    uint64_t is_backslash = (word ^ EACH_BYTE('\\')) - EACH_BYTE(1u);
+    return (is_control | is_quote | is_backslash) & ~word & EACH_BYTE(0x80u);
 }
 
-struct json_t *json_parse(struct bytes text)
+/* GCC and clang keep this type in one vector register on processors that have them. */
+typedef uint8_t byte_block [[gnu::vector_size(16)]];
+
+static bool needs_escape(const uint8_t *data)
 {
-    return load(text, 0);
+    byte_block block;
+    memcpy(&block, data, sizeof block);
+    byte_block marks = (byte_block)((block < 0x20) | (block == '"') | (block == '\\'));
+    uint64_t halves[2];
+    memcpy(halves, &marks, sizeof halves);
+    return (halves[0] | halves[1]) != 0;
 }
 
-struct json_t *json_parse_unique(struct bytes text)
+size_t json_plain_run(const uint8_t *data, size_t count)
 {
-    return load(text, JSON_REJECT_DUPLICATES);
+    size_t at = 0;
+    while (at + sizeof(byte_block) <= count && !needs_escape(data + at)) at += sizeof(byte_block);
+    for (; at + sizeof(uint64_t) <= count; at += sizeof(uint64_t)) {
+        uint64_t marks = mark_escaped(get_u64(data + at));
+        if (marks != 0) return at + (size_t)__builtin_ctzll(marks) / 8;
+    }
+    while (at < count && data[at] >= 0x20 && data[at] != '"' && data[at] != '\\') at++;
+    return at;
 }

@@ -1,12 +1,12 @@
-/* json.h - checks and parses JSON.
+/* json.h - checks JSON, and describes its faults.
  *
- * Role:       json_is_valid() checks a value that is stored unchanged; json_parse() loads the JSON
- *             body of a request.
+ * Role:       Checks a text without building a tree, so that a value can be stored unchanged, or
+ *             read with json_reader.h.
  * Thread:     pure.
  */
 
-#ifndef TL_HTTP_JSON_H
-#define TL_HTTP_JSON_H
+#ifndef TL_JSON_H
+#define TL_JSON_H
 
 #include <inttypes.h>
 
@@ -53,7 +53,7 @@ void json_format_syntax(struct json_place place, const char *detail,
 /* Returns the detail for a byte that is out of place, or for EOF. It is empty for most bytes. */
 const char *json_explain_byte(int byte);
 
-/* ---- sequences, lists and trees ---- */
+/* ---- sequences, lists and strings ---- */
 
 /* Splits a sequence of JSON texts into the first text, which is returned, and the rest. If the
  * first text is invalid, all bytes are returned. */
@@ -62,12 +62,8 @@ struct bytes json_split_first(struct bytes texts, struct bytes *out_rest);
 /* Returns whether a text that passed json_is_valid() is an array of strings. */
 bool json_is_string_list(struct bytes json);
 
-struct json_t;
-
-/* Parses a JSON text of any type. Returns NULL if it is invalid. The caller releases the
- * reference. */
-struct json_t *json_parse(struct bytes text);
-/* Like json_parse(), but an object that repeats a name is invalid. */
-struct json_t *json_parse_unique(struct bytes text);
+/* Returns the number of bytes at the beginning that need no escape in a JSON string: no quote,
+ * backslash or control character. */
+size_t json_plain_run(const uint8_t *data, size_t count);
 
 #endif

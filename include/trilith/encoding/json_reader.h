@@ -16,8 +16,8 @@
  *   }
  */
 
-#ifndef TL_HTTP_JSON_READER_H
-#define TL_HTTP_JSON_READER_H
+#ifndef TL_JSON_READER_H
+#define TL_JSON_READER_H
 
 #include "trilith/base/buf.h"
 

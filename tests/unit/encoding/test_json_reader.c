@@ -3,10 +3,10 @@
 #include <jansson.h>
 #include <stdlib.h>
 
-#include "src/http/syntax/json.h"
-#include "src/http/syntax/json_reader.h"
 #include "tests/lib/unit.h"
 #include "trilith/base/prng.h"
+#include "trilith/encoding/json.h"
+#include "trilith/encoding/json_reader.h"
 
 #define DEPTH_MAX 4u
 
@@ -104,7 +104,7 @@ static json_t *random_value(struct prng *prng, uint32_t depth)
     return value;
 }
 
-Test(http_json_reader, every_value_is_what_jansson_has_written)
+Test(json_reader, every_value_is_what_jansson_has_written)
 {
     struct prng prng;
     prng_init(&prng, 1);
@@ -125,7 +125,7 @@ Test(http_json_reader, every_value_is_what_jansson_has_written)
     }
 }
 
-Test(http_json_reader, members_of_an_object_come_in_order_between_blanks)
+Test(json_reader, members_of_an_object_come_in_order_between_blanks)
 {
     struct json_reader reader =
         json_reader_make(bytes_of(" { \"a\" : [ ] , \"b\":{\"c\":[1,\"]\"]} ,\"d\": null } "));
@@ -140,7 +140,7 @@ Test(http_json_reader, members_of_an_object_come_in_order_between_blanks)
     cr_assert_eq(count, 3);
 }
 
-Test(http_json_reader, numbers_are_handed_out_as_they_are_written)
+Test(json_reader, numbers_are_handed_out_as_they_are_written)
 {
     struct json_reader reader = json_reader_make(bytes_of("[18446744073709551615,-1.5e+3]"));
     json_reader_enter(&reader);
@@ -151,7 +151,7 @@ Test(http_json_reader, numbers_are_handed_out_as_they_are_written)
     cr_assert_not(json_reader_more(&reader));
 }
 
-Test(http_json_reader, every_escape_is_its_byte)
+Test(json_reader, every_escape_is_its_byte)
 {
     struct json_reader reader = json_reader_make(
         bytes_of("\"\\\"\\\\\\/\\b\\f\\n\\r\\t\\u0041\\u00e9\\u20AC\\ud83d\\ude00\\u0000.\""));
