@@ -12,7 +12,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "client_state.h"
+#include "send/send.h"
 #include "trilith/base/clock.h"
 #include "trilith/client/client_credentials.h"
 

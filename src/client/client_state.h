@@ -91,24 +91,6 @@ struct request {
     bool is_routed;
 };
 
-/* ---- client.c ---- */
-
-bool client_has_token(const struct trilith_client *client);
-/* Clears the response, and counts a further attempt in it. */
-void client_response_begin(struct trilith_response *response);
-/* Returns the longest idle timeout at a leader, which leaves half of the time for the endpoints. */
-uint32_t client_routed_idle_s(const struct trilith_client *client);
-/* Sends the request once, to the first address of the target that accepts a connection. */
-enum client_verdict client_transfer(struct trilith_client *client, struct target target,
-                                    const struct request *request,
-                                    struct trilith_response *response);
-/* Extracts the cluster id from the response, and clears the response. The id is "" if the response
- * has none, or if the node has no cluster yet. */
-void client_extract_cluster_id(struct trilith_response *response, char out_id[CLUSTER_ID_BYTES]);
-/* Makes attempts until a response is final, a retry is not allowed, or the timeout has passed. */
-enum trilith_status client_run(struct trilith_client *client, struct request *request,
-                               struct trilith_response *response);
-
 /* ---- client_direct.c ---- */
 
 /* Remembers the leader that the response names, if the client routes such requests. */

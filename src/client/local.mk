@@ -10,6 +10,8 @@ libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/
     src/client/client_settings.c src/client/client_state.h include/trilith/client/client_waiting.h \
     src/client/client_pool.c src/client/client_internal.h include/trilith/client/client_pool.h \
     src/client/client_credentials.c include/trilith/client/client_credentials.h $(secret_sources)
+libtrilith_a_SOURCES += src/client/send/attempt.c src/client/send/follow.c src/client/send/rounds.c \
+    src/client/send/run.c src/client/send/send.h src/client/send/transfer.c
 libtrilith_a_CPPFLAGS = $(AM_CPPFLAGS) $(CURL_CFLAGS) $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS)
 libtrilith_a_CFLAGS = $(AM_CFLAGS) -fPIC
 pkginclude_HEADERS += include/trilith/client.h
