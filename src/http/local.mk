@@ -126,6 +126,7 @@ libhttp_a_SOURCES += \
 libhttp_a_SOURCES += \
     src/http/syntax/failure.c src/http/syntax/failure.h \
     src/http/syntax/items.c \
+    src/http/syntax/json_writer.h \
     src/http/syntax/parse.c src/http/syntax/parse.h \
     src/http/syntax/syntax.h \
     src/http/syntax/text.c src/http/syntax/text.h

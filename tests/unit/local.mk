@@ -234,7 +234,7 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
     tests/unit/http/test_http_shards.c tests/unit/http/test_http_text.c \
     tests/unit/http/test_http_txn.c tests/unit/http/test_http_ui.c tests/fuzz/fuzz.h \
     tests/unit/http/test_http_cluster_events.c tests/unit/http/test_http_overview.c \
-    tests/unit/http/test_http2.c \
+    tests/unit/http/test_http2.c tests/unit/http/test_http_json_writer.c \
     tests/unit/http/test_http_etcd.c \
     tests/unit/http/test_http_watch.c tests/unit/http/fake_node.h tests/unit/http/http_client.h
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \

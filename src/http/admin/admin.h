@@ -88,8 +88,8 @@ bool access_maybe_block(struct exchange *exchange, struct bytes name);
 
 /* ---- operation.c ---- */
 
-/* Adds an object that describes the operation of a log entry. Adds null if the entry has no
- * operation that this version knows. */
+/* Adds the member `operation`: an object that describes the operation of a log entry, or null if
+ * the entry has no operation that this version knows. */
 void operation_add(struct text *text, const struct buf *entry);
 
 /* ---- handlers: each responds to the exchange, now or later ---- */

@@ -35,33 +35,36 @@ static void add_time(struct text *text, uint64_t time_us)
     char date[TIME_TEXT_BYTES];
     if (gmtime_r(&seconds, &parts) == NULL ||
         strftime(date, sizeof date, "%Y-%m-%dT%H:%M:%S", &parts) == 0) {
-        text_add_string(text, ",\"time\":null"); /* the year is out of range */
+        json_write_null(text, "time"); /* the year is out of range */
         return;
     }
-    text_printf(text, ",\"time\":\"%s.%06uZ\"", date, (unsigned)(time_us % 1000000u));
+    json_begin_string(text, "time");
+    text_printf(text, "%s.%06uZ", date, (unsigned)(time_us % 1000000u));
+    json_end_string(text);
 }
 
 static void add_block(struct text *text, const struct buf *entry, struct hash128 previous_hash,
                       raft_index commit)
 {
-    item_add_number(text, "{\"index\":", entry_index(entry));
-    text_printf(text, ",\"term\":%llu,\"type\":\"%s\"", (unsigned long long)entry_term(entry),
-                type_name(entry_type_of(entry)));
+    json_begin_object(text, NULL);
+    json_write_u64(text, "index", entry_index(entry));
+    json_write_u64(text, "term", entry_term(entry));
+    json_write_plain(text, "type", type_name(entry_type_of(entry)));
     add_time(text, entry_time_us(entry));
-    text_add_string(text, ",\"operation\":");
     operation_add(text, entry);
-    item_add_hash(text, ",\"hash\":", entry_hash(entry));
-    item_add_hash(text, ",\"previous_hash\":", previous_hash);
-    text_printf(text, ",\"status\":\"%s\"}",
-                entry_index(entry) <= commit ? "decided" : "tentative");
+    item_add_hash(text, "hash", entry_hash(entry));
+    item_add_hash(text, "previous_hash", previous_hash);
+    json_write_plain(text, "status", entry_index(entry) <= commit ? "decided" : "tentative");
+    json_end_object(text);
 }
 
 static void add_head(struct text *text, const struct node_log_query *query)
 {
-    item_add_number(text, "{\"group\":", query->group);
-    item_add_number(text, ",\"first\":", query->first);
-    item_add_number(text, ",\"last\":", query->last);
-    item_add_number(text, ",\"commit\":", query->commit);
+    json_begin_document(text);
+    json_write_u64(text, "group", query->group);
+    json_write_u64(text, "first", query->first);
+    json_write_u64(text, "last", query->last);
+    json_write_u64(text, "commit", query->commit);
 }
 
 static void respond_log_failure(struct exchange *exchange, enum tl_err err,
@@ -88,23 +91,23 @@ static void on_entries(struct exchange *exchange, enum tl_err err,
     struct text text =
         respond_make_text(exchange, (query->entries_count + 1) * (size_t)BLOCK_BYTES);
     add_head(&text, query);
-    text_add_string(&text, ",\"blocks\":[");
+    json_begin_array(&text, "blocks");
     struct hash128 previous_hash = query->previous_hash;
     raft_index next = 0;
     for (uint32_t i = 0; i < query->entries_count && !text.is_refused; i++) {
-        if (i > 0) text_add_string(&text, ",\n");
+        json_break_line(&text);
         add_block(&text, query->entries[i], previous_hash, query->commit);
         previous_hash = entry_hash(query->entries[i]);
         next = entry_index(query->entries[i]) + 1;
     }
 
-    text_add_string(&text, "],\"next\":");
+    json_end_array(&text);
     if (next != 0 && next <= query->last) {
-        text_add_u64(&text, next);
+        json_write_u64(&text, "next", next);
     } else {
-        text_add_string(&text, "null");
+        json_write_null(&text, "next");
     }
-    text_add_string(&text, "}");
+    json_end_object(&text);
     respond_json(exchange, 200, &text);
 }
 
@@ -249,17 +252,15 @@ static void on_verified(struct exchange *exchange, enum tl_err err,
     uint64_t count = query->last >= query->first ? query->last - query->first + 1 : 0;
     struct text text = text_make(exchange->pool, 2 * (size_t)BLOCK_BYTES);
     add_head(&text, query);
-    item_add_number(&text, ",\"count\":", count);
-    item_add_hash(&text, ",\"hash\":", query->last_hash);
-    text_printf(&text, ",\"ok\":%s", err == TL_OK ? "true" : "false");
+    json_write_u64(&text, "count", count);
+    item_add_hash(&text, "hash", query->last_hash);
+    json_write_bool(&text, "ok", err == TL_OK);
     if (err == TL_ERR_CORRUPT) {
-        item_add_number(&text, ",\"broken_at\":", query->fault.index);
-        text_add_string(&text, ",\"file\":");
-        (void)item_add_bytes(&text, bytes_of(query->fault.file)); /* base64 if not UTF-8 */
-        text_add_string(&text, ",\"reason\":");
-        (void)item_add_bytes(&text, bytes_of(query->fault.reason)); /* always UTF-8 */
+        json_write_u64(&text, "broken_at", query->fault.index);
+        item_add_bytes(&text, "file", NULL, bytes_of(query->fault.file));
+        item_add_bytes(&text, "reason", NULL, bytes_of(query->fault.reason));
     }
-    text_add_string(&text, "}");
+    json_end_object(&text);
     respond_json(exchange, 200, &text);
 }
 

@@ -254,55 +254,43 @@ static void serve_create(struct exchange *exchange)
 
 /* ---- GET /v1/tokens ---- */
 
-/* Adds a string to the JSON array at the end of the text. */
-static void add_element(struct text *text, struct bytes string)
-{
-    bool is_first = text->count == 0 || text->data[text->count - 1] == '[';
-    text_add_string(text, is_first ? "\"" : ",\"");
-    text_add_json(text, string);
-    text_add_string(text, "\"");
-}
-
 /* Adds the lists of the prefixes, or of the single keys, that may be read and written. */
 static void add_grants(struct text *text, const struct grant *grants, uint32_t count,
                        bool is_single_key)
 {
+    const char *read = is_single_key ? "read_keys" : "read";
+    const char *write = is_single_key ? "write_keys" : "write";
     for (enum right right = RIGHT_READ; right <= RIGHT_WRITE; right++) {
-        text_printf(text, ",\"%s%s\":[", right == RIGHT_READ ? "read" : "write",
-                    is_single_key ? "_keys" : "");
+        json_begin_array(text, right == RIGHT_READ ? read : write);
         for (const struct grant *grant = grants; grant < grants + count; grant++) {
             if (grant->right == right && grant->is_single_key == is_single_key)
-                add_element(text, grant->prefix);
+                json_write_string(text, NULL, grant->prefix);
         }
-        text_add_string(text, "]");
+        json_end_array(text);
     }
-}
-
-static void add_flag(struct text *text, const char *name, bool is_set)
-{
-    text_printf(text, ",\"%s\":%s", name, is_set ? "true" : "false");
 }
 
 static void add_time(struct text *text, const char *name, uint64_t time_ms)
 {
-    if (time_ms != 0) text_printf(text, ",\"%s\":%llu", name, (unsigned long long)time_ms);
+    if (time_ms != 0) json_write_u64(text, name, time_ms);
 }
 
 static void add_token_fields(struct text *text, const struct token *token, uint64_t now_ms)
 {
     add_grants(text, token->grants, token->grants_count, false);
-    add_flag(text, "admin", token->is_admin);
-    add_flag(text, "backup", token->has_backup);
-    add_flag(text, "certificate", token->is_certificate);
-    add_flag(text, "expired", token_has_expired(token, now_ms));
+    json_write_bool(text, "admin", token->is_admin);
+    json_write_bool(text, "backup", token->has_backup);
+    json_write_bool(text, "certificate", token->is_certificate);
+    json_write_bool(text, "expired", token_has_expired(token, now_ms));
 
     /* The other fields are present only if they apply. */
-    if (token->is_any_certificate) add_flag(text, "any_certificate", true);
-    if (token->has_password) add_flag(text, "password", true);
+    if (token->is_any_certificate) json_write_bool(text, "any_certificate", true);
+    if (token->has_password) json_write_bool(text, "password", true);
     if (token->roles_count > 0) {
-        text_add_string(text, ",\"roles\":[");
-        for (uint32_t i = 0; i < token->roles_count; i++) add_element(text, token->roles[i].name);
-        text_add_string(text, "]");
+        json_begin_array(text, "roles");
+        for (uint32_t i = 0; i < token->roles_count; i++)
+            json_write_string(text, NULL, token->roles[i].name);
+        json_end_array(text);
     }
     add_time(text, "created_ms", token->created_ms);
     add_time(text, "expires_ms", token->expires_ms);
@@ -320,31 +308,37 @@ static void serve_list(struct exchange *exchange)
     const struct token_cache *cache = &exchange->server->tokens;
     struct text text = respond_make_text(exchange, HTTP_SMALL_BYTES);
     uint64_t now_ms = http_clock_ms();
-    text_add_string(&text, "{\"tokens\":[");
+    json_begin_document(&text);
+    json_begin_array(&text, "tokens");
     for (uint32_t i = 0; i < cache->count; i++) {
         const struct stored_token *stored = cache->slots[i].stored;
-        text_printf(&text, "%s{\"name\":\"%s\"", i > 0 ? "," : "", stored->name);
+        json_begin_object(&text, NULL);
+        json_write_plain(&text, "name", stored->name);
         add_token_fields(&text, &stored->token, now_ms);
-        text_add_string(&text, "}");
+        json_end_object(&text);
     }
 
-    text_add_string(&text, "],\"roles\":[");
+    json_end_array(&text);
+    json_begin_array(&text, "roles");
     for (uint32_t i = 0; i < cache->roles_count; i++) {
         const struct stored_role *stored = cache->roles[i];
-        text_printf(&text, "%s{\"name\":\"%s\"", i > 0 ? "," : "", stored->name);
+        json_begin_object(&text, NULL);
+        json_write_plain(&text, "name", stored->name);
         add_grants(&text, stored->role.grants, stored->role.grants_count, false);
         add_grants(&text, stored->role.grants, stored->role.grants_count, true);
-        text_add_string(&text, "}");
+        json_end_object(&text);
     }
 
     /* A block has no effect while the name has a token. */
-    text_add_string(&text, "],\"blocked_names\":[");
+    json_end_array(&text);
+    json_begin_array(&text, "blocked_names");
     for (uint32_t i = 0; i < cache->blocked_count; i++) {
         struct bytes name = bytes_of(cache->blocked[i].name);
-        if (token_cache_find_certificate(cache, name) == NULL) add_element(&text, name);
+        if (token_cache_find_certificate(cache, name) == NULL) json_write_string(&text, NULL, name);
     }
 
-    text_add_string(&text, "]}");
+    json_end_array(&text);
+    json_end_object(&text);
     respond_json(exchange, 200, &text);
 }
 

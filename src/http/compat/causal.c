@@ -28,25 +28,19 @@ const struct failure *causal_parse_request(struct exchange *exchange, struct byt
     return failure;
 }
 
-static bool add_string(struct text *text, struct bytes value)
+bool causal_add_value(struct text *text, const char *name, const struct row_view *row)
 {
-    if (!utf8_is_valid(value)) return false;
-    text_add_string(text, "\"");
-    text_add_json(text, value);
-    text_add_string(text, "\"");
+    if (!media_type_is(row->content_type, "application/json"))
+        return causal_add_value_text(text, name, row);
+    json_write_encoded(text, name, row->value);
     return true;
 }
 
-bool causal_add_value(struct text *text, const struct row_view *row)
+bool causal_add_value_text(struct text *text, const char *name, const struct row_view *row)
 {
-    if (!media_type_is(row->content_type, "application/json")) return add_string(text, row->value);
-    text_add(text, row->value);
+    if (!utf8_is_valid(row->value)) return false;
+    json_write_string(text, name, row->value);
     return true;
-}
-
-bool causal_add_value_text(struct text *text, const struct row_view *row)
-{
-    return add_string(text, row->value);
 }
 
 int causal_respond_outcome(struct exchange *exchange, const struct failure *failure)

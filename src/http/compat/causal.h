@@ -24,11 +24,11 @@ uint64_t causal_time_of(const struct kv_result *result);
  * an invalid header, otherwise NULL. */
 const struct failure *causal_parse_request(struct exchange *exchange, struct bytes key);
 
-/* Adds the row's value as JSON: JSON content as it is, other content as a string. Returns false and
- * adds nothing if other content is not UTF-8. */
-bool causal_add_value(struct text *text, const struct row_view *row);
+/* Adds the row's value as the member `name`: JSON content as it is, other content as a string.
+ * Returns false and adds nothing if other content is not UTF-8. */
+bool causal_add_value(struct text *text, const char *name, const struct row_view *row);
 /* Like causal_add_value(), but adds JSON content as a string too. */
-bool causal_add_value_text(struct text *text, const struct row_view *row);
+bool causal_add_value_text(struct text *text, const char *name, const struct row_view *row);
 
 /* Adds the headers of an error whose body has the API's own format: whether the request may have
  * been executed, and when to retry. Returns the status to send. That is 503 instead of 504, because

@@ -35,23 +35,24 @@ static struct bytes method_name(const struct exchange *exchange)
     return is_name ? method : bytes_of("an unknown method");
 }
 
-/* Responds with an error. `begin` is the JSON before the member "error": a brace, and possibly
- * another member. */
-static void refuse(struct exchange *exchange, int status, const char *begin, const char *error)
+/* Responds with an error, whose first member is doesExist if the key is absent. */
+static void refuse(struct exchange *exchange, int status, bool is_absent, const char *error)
 {
     struct text text = text_make(exchange->pool, ERROR_BYTES);
-    text_add_string(&text, begin);
-    text_add_string(&text, "\"error\":\"");
-    text_add_string(&text, error);
-    text_add_string(&text, "\",\"message\":\"Error in ");
+    json_begin_document(&text);
+    if (is_absent) json_write_bool(&text, "doesExist", false);
+    json_write_plain(&text, "error", error);
+    json_begin_string(&text, "message");
+    text_add_string(&text, "Error in ");
     text_add(&text, method_name(exchange));
-    text_add_string(&text, "\"}");
+    json_end_string(&text);
+    json_end_object(&text);
     respond_json(exchange, status, &text);
 }
 
 void key_value_store_refuse(struct exchange *exchange, int status, const char *error)
 {
-    refuse(exchange, status, "{", error);
+    refuse(exchange, status, false, error);
 }
 
 void key_value_store_refuse_path(struct exchange *exchange)
@@ -73,7 +74,7 @@ void key_value_store_fail(struct exchange *exchange, const struct failure *failu
 
 static void refuse_absent(struct exchange *exchange)
 {
-    refuse(exchange, 404, "{\"doesExist\":false,", "Key does not exist");
+    refuse(exchange, 404, true, "Key does not exist");
 }
 
 /* ---- bodies ---- */
@@ -120,27 +121,23 @@ bool key_value_store_parse_body(struct exchange *exchange, struct body_field *fi
 void key_value_store_add_shard(struct text *text, const struct http_server *server, uint32_t shard)
 {
     if (shard == SHARD_NONE) {
-        text_add_string(text, "\"None\"");
-        return;
+        json_write_plain(text, "shard-id", "None");
+    } else if (server->options.has_string_lists) {
+        json_write_u64_string(text, "shard-id", shard);
+    } else {
+        json_write_u64(text, "shard-id", shard);
     }
-    const char *quote = server->options.has_string_lists ? "\"" : "";
-    text_add_string(text, quote);
-    text_add_u64(text, shard);
-    text_add_string(text, quote);
 }
 
 /* Adds the members that end every response about a key: version, causal metadata and shard id. */
 static void add_position(struct exchange *exchange, struct text *text, uint64_t version_us,
                          uint64_t metadata_us)
 {
-    text_add_string(text, ",\"version\":\"");
-    text_add_u64(text, version_us);
-    text_add_string(text, "\",\"causal-metadata\":\"");
-    text_add_u64(text, metadata_us);
-    text_add_string(text, "\",\"shard-id\":");
+    json_write_u64_string(text, "version", version_us);
+    json_write_u64_string(text, "causal-metadata", metadata_us);
     struct http_server *server = exchange->server;
     key_value_store_add_shard(text, server, shard_of_key(server, exchange->key));
-    text_add_string(text, "}");
+    json_end_object(text);
 }
 
 static void on_row(struct exchange *exchange, enum tl_err err, const struct row_view *row)
@@ -155,8 +152,10 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
     }
 
     struct text text = respond_make_text(exchange, RESPONSE_FIXED_BYTES + row->value.count);
-    text_add_string(&text, "{\"doesExist\":true,\"message\":\"Retrieved successfully\",\"value\":");
-    if (!causal_add_value(&text, row)) {
+    json_begin_document(&text);
+    json_write_bool(&text, "doesExist", true);
+    json_write_plain(&text, "message", "Retrieved successfully");
+    if (!causal_add_value(&text, "value", row)) {
         key_value_store_refuse(exchange, 409, "not_text");
         return;
     }
@@ -173,17 +172,17 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
     respond_json(exchange, 200, &text);
 }
 
-static const char *written_text(enum kv_status status)
+static void add_outcome(struct text *text, enum kv_status status)
 {
-    switch (status) {
-    case KV_CREATED:
-        return "{\"message\":\"Added successfully\",\"replaced\":false";
-    case KV_REPLACED:
-        return "{\"message\":\"Updated successfully\",\"replaced\":true";
-    default:
-        TL_ASSERT(status == KV_DELETED);
-        return "{\"doesExist\":true,\"message\":\"Deleted successfully\"";
+    if (status == KV_DELETED) {
+        json_write_bool(text, "doesExist", true);
+        json_write_plain(text, "message", "Deleted successfully");
+        return;
     }
+    TL_ASSERT(status == KV_CREATED || status == KV_REPLACED);
+    bool is_replaced = status == KV_REPLACED;
+    json_write_plain(text, "message", is_replaced ? "Updated successfully" : "Added successfully");
+    json_write_bool(text, "replaced", is_replaced);
 }
 
 static void on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
@@ -206,7 +205,8 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     }
 
     struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
-    text_add_string(&text, written_text(result->status));
+    json_begin_document(&text);
+    add_outcome(&text, result->status);
     add_position(exchange, &text, causal_time_of(result), causal_time_of(result));
     respond_json(exchange, result->status == KV_CREATED ? 201 : 200, &text);
 }

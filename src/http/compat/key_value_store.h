@@ -29,7 +29,8 @@ void key_value_store_refuse_method(struct exchange *exchange, const char *allow)
 /* Responds with a general failure, in the error format of /key-value-store. */
 void key_value_store_fail(struct exchange *exchange, const struct failure *failure);
 
-/* Adds a shard id as a number, or with --list-format string as a string. SHARD_NONE is "None". */
+/* Adds the member shard-id: a number, or with --list-format string a string. SHARD_NONE is
+ * "None". */
 void key_value_store_add_shard(struct text *text, const struct http_server *server, uint32_t shard);
 
 #endif

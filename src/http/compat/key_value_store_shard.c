@@ -15,46 +15,54 @@ static void respond_message(struct exchange *exchange, int status, const char *m
                             uint32_t shard)
 {
     struct text text = text_make(exchange->pool, RESPONSE_BYTES);
-    text_add_string(&text, "{\"message\":\"");
+    json_begin_document(&text);
+    json_begin_string(&text, "message");
     text_add_string(&text, message);
     if (shard != SHARD_NONE) text_add_u64(&text, shard);
-    text_add_string(&text, "\"}");
+    json_end_string(&text);
+    json_end_object(&text);
     respond_json(exchange, status, &text);
 }
 
-/* Begins a response with {"message":message,"name": and leaves the value to the caller. */
-static struct text begin_response(struct exchange *exchange, const char *message, const char *name)
+/* Begins a response with its message. */
+static struct text begin_response(struct exchange *exchange, const char *message)
 {
     struct text text = text_make(exchange->pool, RESPONSE_BYTES);
-    text_add_string(&text, "{\"message\":\"");
-    text_add_string(&text, message);
-    text_add_string(&text, "\",\"");
-    text_add_string(&text, name);
-    text_add_string(&text, "\":");
+    json_begin_document(&text);
+    json_write_plain(&text, "message", message);
     return text;
 }
 
 static void end_response(struct exchange *exchange, struct text *text)
 {
-    text_add_string(text, "}");
+    json_end_object(text);
     respond_json(exchange, 200, text);
 }
 
 /* Adds a list: ["a","b"] or [1,2]; with --list-format string "a,b" or "1,2". No item needs
  * escaping. */
-static void add_list(struct text *text, const struct http_server *server, const struct bytes *items,
-                     uint32_t items_count, bool are_numbers)
+static void add_list(struct text *text, const struct http_server *server, const char *name,
+                     const struct bytes *items, uint32_t items_count, bool are_numbers)
 {
-    bool is_string = server->options.has_string_lists;
-    const char *quote = is_string || are_numbers ? "" : "\"";
-    text_add_string(text, is_string ? "\"" : "[");
-    for (uint32_t i = 0; i < items_count; i++) {
-        if (i > 0) text_add_string(text, ",");
-        text_add_string(text, quote);
-        text_add(text, items[i]);
-        text_add_string(text, quote);
+    if (server->options.has_string_lists) {
+        json_begin_string(text, name);
+        for (uint32_t i = 0; i < items_count; i++) {
+            if (i > 0) text_add_string(text, ",");
+            text_add(text, items[i]);
+        }
+        json_end_string(text);
+        return;
     }
-    text_add_string(text, is_string ? "\"" : "]");
+
+    json_begin_array(text, name);
+    for (uint32_t i = 0; i < items_count; i++) {
+        if (are_numbers) {
+            json_write_encoded(text, NULL, items[i]);
+        } else {
+            json_write_string(text, NULL, items[i]);
+        }
+    }
+    json_end_array(text);
 }
 
 /* Returns the shard whose id ends the path, or SHARD_NONE if there is no such shard. */
@@ -82,15 +90,14 @@ static void serve_ids(struct exchange *exchange)
         text_add_u64(&id, shards[i]);
         ids[i] = text_bytes(&id);
     }
-    struct text text = begin_response(exchange, "Shard IDs retrieved successfully", "shard-ids");
-    add_list(&text, exchange->server, ids, ids_count, true);
+    struct text text = begin_response(exchange, "Shard IDs retrieved successfully");
+    add_list(&text, exchange->server, "shard-ids", ids, ids_count, true);
     end_response(exchange, &text);
 }
 
 static void serve_node(struct exchange *exchange)
 {
-    struct text text =
-        begin_response(exchange, "Shard ID of the node retrieved successfully", "shard-id");
+    struct text text = begin_response(exchange, "Shard ID of the node retrieved successfully");
     key_value_store_add_shard(&text, exchange->server, shard_of_node(exchange->server));
     end_response(exchange, &text);
 }
@@ -118,9 +125,8 @@ static void serve_members(struct exchange *exchange)
     struct node_status node;
     struct bytes addresses[CLUSTER_MEMBERS_MAX];
     uint32_t count = find_addresses(exchange, shard, &node, addresses);
-    struct text text =
-        begin_response(exchange, "Members of shard ID retrieved successfully", "shard-id-members");
-    add_list(&text, exchange->server, addresses, count, false);
+    struct text text = begin_response(exchange, "Members of shard ID retrieved successfully");
+    add_list(&text, exchange->server, "shard-id-members", addresses, count, false);
     end_response(exchange, &text);
 }
 
@@ -130,9 +136,8 @@ static void on_counted(struct exchange *exchange, enum tl_err err, uint64_t coun
         key_value_store_fail(exchange, failure_of_err(err));
         return;
     }
-    struct text text = begin_response(exchange, "Key count of shard ID retrieved successfully",
-                                      "shard-id-key-count");
-    text_add_u64(&text, count);
+    struct text text = begin_response(exchange, "Key count of shard ID retrieved successfully");
+    json_write_u64(&text, "shard-id-key-count", count);
     end_response(exchange, &text);
 }
 

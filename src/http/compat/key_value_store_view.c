@@ -15,6 +15,15 @@
 
 #define VIEW_BYTES 512u /* enough for a typical response */
 
+static void respond_message(struct exchange *exchange, int status, const char *message)
+{
+    struct text text = text_make(exchange->pool, VIEW_BYTES);
+    json_begin_document(&text);
+    json_write_plain(&text, "message", message);
+    json_end_object(&text);
+    respond_json(exchange, status, &text);
+}
+
 static void serve_get(struct exchange *exchange)
 {
     struct node_status status;
@@ -22,12 +31,15 @@ static void serve_get(struct exchange *exchange)
     node_get_status(exchange->server->node, &status);
     uint32_t count = describe_view(exchange->server, &status, addresses);
     struct text text = text_make(exchange->pool, VIEW_BYTES);
-    text_add_string(&text, "{\"message\":\"View retrieved successfully\",\"view\":\"");
+    json_begin_document(&text);
+    json_write_plain(&text, "message", "View retrieved successfully");
+    json_begin_string(&text, "view");
     for (uint32_t i = 0; i < count; i++) {
         if (i > 0) text_add_string(&text, ",");
         text_add_string(&text, addresses[i]);
     }
-    text_add_string(&text, "\"}");
+    json_end_string(&text);
+    json_end_object(&text);
     respond_json(exchange, 200, &text);
 }
 
@@ -52,9 +64,7 @@ static void on_added(struct exchange *exchange, enum tl_err err)
         fail(exchange, err, failure);
         return;
     }
-    struct text text = text_make(exchange->pool, VIEW_BYTES);
-    text_add_string(&text, "{\"message\":\"Replica added successfully to the view\"}");
-    respond_json(exchange, 201, &text);
+    respond_message(exchange, 201, "Replica added successfully to the view");
 }
 
 static void on_deleted(struct exchange *exchange, enum tl_err err)
@@ -68,9 +78,7 @@ static void on_deleted(struct exchange *exchange, enum tl_err err)
         key_value_store_refuse(exchange, 404, "Socket address does not exist in the view");
         return;
     }
-    struct text text = text_make(exchange->pool, VIEW_BYTES);
-    text_add_string(&text, "{\"message\":\"Replica deleted successfully from the view\"}");
-    respond_json(exchange, 200, &text);
+    respond_message(exchange, 200, "Replica deleted successfully from the view");
 }
 
 static bool is_in_view(const struct exchange *exchange, struct bytes text)

@@ -25,9 +25,10 @@ static const char bad_form[] = "the form is not valid";
 static void refuse(struct exchange *exchange, int status, const char *error)
 {
     struct text text = text_make(exchange->pool, ERROR_BYTES);
-    text_add_string(&text, "{\"msg\":\"error\",\"error\":\"");
-    text_add_string(&text, error);
-    text_add_string(&text, "\"}");
+    json_begin_document(&text);
+    json_write_plain(&text, "msg", "error");
+    json_write_plain(&text, "error", error);
+    json_end_object(&text);
     respond_json(exchange, status, &text);
 }
 
@@ -142,11 +143,10 @@ static bool parse_payload(struct exchange *exchange, const struct query_param *f
 /* Adds the partition id: the shard's number counted from 0, or null for SHARD_NONE. */
 static void add_partition(struct text *text, uint32_t shard)
 {
-    text_add_string(text, ",\"partition_id\":");
     if (shard == SHARD_NONE) {
-        text_add_string(text, "null");
+        json_write_null(text, "partition_id");
     } else {
-        text_add_u64(text, shard - 1);
+        json_write_u64(text, "partition_id", shard - 1);
     }
 }
 
@@ -156,9 +156,8 @@ static void add_position(struct exchange *exchange, struct text *text, uint64_t 
 {
     uint64_t time_us = TL_MAX(key_time_us, exchange->seen_time_us);
     add_partition(text, shard_of_key(exchange->server, exchange->key));
-    item_add_number(text, ",\"causal_payload\":\"", time_us);
-    item_add_number(text, "\",\"timestamp\":\"", time_us / 1000000u);
-    text_add_string(text, "\"");
+    json_write_u64_string(text, "causal_payload", time_us);
+    json_write_u64_string(text, "timestamp", time_us / 1000000u);
 }
 
 static void on_row(struct exchange *exchange, enum tl_err err, const struct row_view *row)
@@ -173,13 +172,14 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
     }
 
     struct text text = respond_make_text(exchange, RESPONSE_FIXED_BYTES + row->value.count);
-    text_add_string(&text, "{\"msg\":\"success\",\"value\":");
-    if (!causal_add_value_text(&text, row)) {
+    json_begin_document(&text);
+    json_write_plain(&text, "msg", "success");
+    if (!causal_add_value_text(&text, "value", row)) {
         refuse(exchange, 409, "not_text");
         return;
     }
     add_position(exchange, &text, row->header.time_us);
-    text_add_string(&text, "}");
+    json_end_object(&text);
     if (text.is_refused) {
         fail(exchange, failure_of_err(TL_ERR_FULL));
         return;
@@ -210,12 +210,13 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     }
 
     struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
-    text_add_string(&text, "{\"msg\":\"success\"");
+    json_begin_document(&text);
+    json_write_plain(&text, "msg", "success");
     if (result->status != KV_DELETED) {
         add_position(exchange, &text, causal_time_of(result));
-        item_add_number(&text, ",\"replaced\":", result->status == KV_REPLACED);
+        json_write_u64(&text, "replaced", result->status == KV_REPLACED);
     }
-    text_add_string(&text, "}");
+    json_end_object(&text);
     respond_json(exchange, result->status == KV_CREATED ? 201 : 200, &text);
 }
 
@@ -330,14 +331,15 @@ void kvs_serve(struct exchange *exchange)
 
 static void respond_success(struct exchange *exchange, struct text *text)
 {
-    text_add_string(text, "}");
+    json_end_object(text);
     respond_json(exchange, 200, text);
 }
 
 static struct text begin_success(struct exchange *exchange)
 {
     struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
-    text_add_string(&text, "{\"msg\":\"success\"");
+    json_begin_document(&text);
+    json_write_plain(&text, "msg", "success");
     return text;
 }
 
@@ -358,11 +360,11 @@ static void serve_all_partition_ids(struct exchange *exchange, const struct fiel
 {
     (void)fields;
     struct text text = begin_success(exchange);
-    text_add_string(&text, ",\"partition_id_list\":[");
+    json_begin_array(&text, "partition_id_list");
     uint32_t shards[SHARDS_MAX];
     uint32_t count = shards_list(exchange->server, shards);
-    for (uint32_t i = 0; i < count; i++) item_add_number(&text, i > 0 ? "," : "", shards[i] - 1);
-    text_add_string(&text, "]");
+    for (uint32_t i = 0; i < count; i++) json_write_u64(&text, NULL, shards[i] - 1);
+    json_end_array(&text);
     respond_success(exchange, &text);
 }
 
@@ -387,13 +389,10 @@ static void serve_partition_members(struct exchange *exchange, const struct fiel
     uint32_t count = shard_members(&status, (uint32_t)id + 1, members);
 
     struct text text = begin_success(exchange);
-    text_add_string(&text, ",\"partition_members\":[");
-    for (uint32_t i = 0; i < count; i++) {
-        text_add_string(&text, i > 0 ? ",\"" : "\"");
-        text_add_string(&text, members[i]->address); /* printable ASCII, so it needs no escaping */
-        text_add_string(&text, "\"");
-    }
-    text_add_string(&text, "]");
+    json_begin_array(&text, "partition_members");
+    for (uint32_t i = 0; i < count; i++)
+        json_write_string(&text, NULL, bytes_of(members[i]->address));
+    json_end_array(&text);
     respond_success(exchange, &text);
 }
 
@@ -404,7 +403,8 @@ static void on_counted(struct exchange *exchange, enum tl_err err, uint64_t coun
         return;
     }
     struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
-    item_add_number(&text, "{\"count\":", count);
+    json_begin_document(&text);
+    json_write_u64(&text, "count", count);
     respond_success(exchange, &text);
 }
 
@@ -439,7 +439,7 @@ static void on_view_updated(struct exchange *exchange, enum tl_err err)
         add_partition(&text, shard_of_member(server, change->address));
     }
     uint32_t shards[SHARDS_MAX];
-    item_add_number(&text, ",\"number_of_partitions\":", shards_list(server, shards));
+    json_write_u64(&text, "number_of_partitions", shards_list(server, shards));
     respond_success(exchange, &text);
 }
 

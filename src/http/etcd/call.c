@@ -275,8 +275,11 @@ static void respond_error(struct exchange *exchange, struct etcd_error error)
         return;
     }
     struct text text = text_make(exchange->pool, RESPONSE_BYTES);
-    text_printf(&text, "{\"error\":\"%s\",\"message\":\"%s\",\"code\":%d}", error.text, error.text,
-                error.code);
+    json_begin_document(&text);
+    json_write_plain(&text, "error", error.text);
+    json_write_plain(&text, "message", error.text);
+    json_write_u64(&text, "code", error.code);
+    json_end_object(&text);
     respond_json(exchange, grpc_http_status(error.code), &text);
 }
 
@@ -319,9 +322,11 @@ void call_respond(struct etcd_call *call, const void *response)
     struct splices splices;
     splices.count = 0;
     if (is_grpc) text_add(&text, bytes_make(prefix, sizeof prefix));
-    if (call->is_wrapped) text_add_string(&text, "{\"result\":");
-    message_add(&text, call->encoding, response, &splices);
-    if (call->is_wrapped) text_add_string(&text, "}\n");
+    if (call->is_wrapped) {
+        message_add_result(&text, response, &splices);
+    } else {
+        message_add(&text, call->encoding, response, &splices);
+    }
 
     size_t bytes = text.count;
     for (uint32_t i = 0; i < splices.count; i++) bytes += splices.all[i].bytes.count;

@@ -173,13 +173,19 @@ void serve_move_leader(struct etcd_call *call)
 
 /* ---- GET /version ---- */
 
+constexpr size_t VERSION_BYTES = 96;
+
 void etcd_version_serve(struct exchange *exchange)
 {
     if (exchange->method != METHOD_GET && exchange->method != METHOD_HEAD) {
         respond_method(exchange, "GET, HEAD");
         return;
     }
-    respond(exchange, 200, bytes_of("application/json"),
-            bytes_of("{\"etcdserver\":\"" ETCD_VERSION "\",\"etcdcluster\":\"" ETCD_CLUSTER_VERSION
-                     "\",\"storage\":\"" ETCD_CLUSTER_VERSION "\"}"));
+    struct text text = text_make(exchange->pool, VERSION_BYTES);
+    json_begin_document(&text);
+    json_write_plain(&text, "etcdserver", ETCD_VERSION);
+    json_write_plain(&text, "etcdcluster", ETCD_CLUSTER_VERSION);
+    json_write_plain(&text, "storage", ETCD_CLUSTER_VERSION);
+    json_end_object(&text);
+    respond_json(exchange, 200, &text);
 }

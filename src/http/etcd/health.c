@@ -37,16 +37,23 @@ bool etcd_can_read_locally(const struct exchange *exchange)
 
 /* ---- GET /health ---- */
 
-static void respond_health(struct exchange *exchange, bool is_healthy)
+constexpr size_t HEALTH_BYTES = 128;
+
+/* `reason` may be NULL. */
+static void respond_health(struct exchange *exchange, bool is_healthy, const char *reason)
 {
-    respond(exchange, is_healthy ? 200 : 503, bytes_of("application/json"),
-            bytes_of(is_healthy ? "{\"health\":\"true\"}" : "{\"health\":\"false\"}"));
+    struct text text = text_make(exchange->pool, HEALTH_BYTES);
+    json_begin_document(&text);
+    json_write_plain(&text, "health", is_healthy ? "true" : "false");
+    if (reason != NULL) json_write_plain(&text, "reason", reason);
+    json_end_object(&text);
+    respond_json(exchange, is_healthy ? 200 : 503, &text);
 }
 
 static void on_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
     (void)reader;
-    respond_health(exchange, err == TL_OK);
+    respond_health(exchange, err == TL_OK, NULL);
 }
 
 /* Returns whether the query has serializable=true. Other parameters are ignored as in etcd, such as
@@ -68,13 +75,12 @@ void etcd_health_serve(struct exchange *exchange)
     if (exchange->method != METHOD_GET && exchange->method != METHOD_HEAD) {
         respond_method(exchange, "GET, HEAD");
     } else if (http_has_cluster(server) && http_is_sharded(server)) {
-        respond(exchange, 503, bytes_of("application/json"),
-                bytes_of("{\"health\":\"false\",\"reason\":\"a cluster with shards does not have "
-                         "etcd's API; use /readyz\"}"));
+        respond_health(exchange, false,
+                       "a cluster with shards does not have etcd's API; use /readyz");
     } else if (is_serializable(exchange->query)) {
-        respond_health(exchange, etcd_can_read_locally(exchange));
+        respond_health(exchange, etcd_can_read_locally(exchange), NULL);
     } else if (!has_api(exchange)) {
-        respond_health(exchange, false);
+        respond_health(exchange, false, NULL);
     } else {
         exchange->is_authorized = true; /* no key is read */
         exchange_view(exchange, on_view);

@@ -111,7 +111,9 @@ void message_add(struct text *text, enum encoding encoding, const ProtobufCMessa
                  struct splices *splices)
 {
     if (encoding == ENCODING_JSON) {
-        message_add_json(text, message, splices);
+        json_begin_document(text);
+        message_add_members(text, message, splices);
+        json_end_object(text);
         return;
     }
     size_t bytes = protobuf_c_message_get_packed_size(message);
@@ -121,6 +123,16 @@ void message_add(struct text *text, enum encoding encoding, const ProtobufCMessa
     }
     struct output output = {.base.append = append, .text = text, .splices = splices};
     (void)protobuf_c_message_pack_to_buffer(message, &output.base);
+}
+
+void message_add_result(struct text *text, const ProtobufCMessage *message, struct splices *splices)
+{
+    json_begin_document(text);
+    json_begin_object(text, "result");
+    message_add_members(text, message, splices);
+    json_end_object(text);
+    json_end_object(text);
+    text_add_string(text, "\n");
 }
 
 static void add_tag_and_length(struct text *text, uint32_t number, size_t length)
@@ -138,8 +150,10 @@ void message_add_element(struct text *text, enum encoding encoding, uint32_t num
                          const ProtobufCMessage *element)
 {
     if (encoding == ENCODING_JSON) {
-        text_add_string(text, ",");
-        message_add_json(text, element, NULL);
+        json_resume(text);
+        json_begin_object(text, NULL);
+        message_add_members(text, element, NULL);
+        json_end_object(text);
         return;
     }
     size_t bytes = protobuf_c_message_get_packed_size(element);
@@ -159,9 +173,8 @@ void message_add_bytes_element(struct text *text, enum encoding encoding, uint32
                                struct bytes element)
 {
     if (encoding == ENCODING_JSON) {
-        text_add_string(text, ",\"");
-        text_add_base64(text, element);
-        text_add_string(text, "\"");
+        json_resume(text);
+        json_write_base64(text, NULL, element);
     } else {
         add_tag_and_length(text, number, element.count);
         text_add(text, element);

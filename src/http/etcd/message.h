@@ -69,6 +69,9 @@ struct splices {
  * unless `splices` is NULL. */
 void message_add(struct text *text, enum encoding encoding, const ProtobufCMessage *message,
                  struct splices *splices);
+/* Like message_add(), for a line of a JSON stream, which has the message as its member `result`. */
+void message_add_result(struct text *text, const ProtobufCMessage *message,
+                        struct splices *splices);
 /* These functions append an element of the field with the given number, which is below 16. */
 void message_add_element(struct text *text, enum encoding encoding, uint32_t number,
                          const ProtobufCMessage *element);
@@ -87,7 +90,9 @@ void message_set_elements(h2o_mem_pool_t *pool, ProtobufCMessage *message, uint3
 void *message_alloc(struct message_arena *arena, size_t bytes);
 ProtobufCMessage *message_decode_json(const ProtobufCMessageDescriptor *type, struct bytes source,
                                       struct message_arena *arena);
-void message_add_json(struct text *text, const ProtobufCMessage *message, struct splices *splices);
+/* Adds the fields of the message to the open JSON object. */
+void message_add_members(struct text *text, const ProtobufCMessage *message,
+                         struct splices *splices);
 void splices_add(struct splices *splices, struct text *text, struct bytes bytes);
 
 #endif

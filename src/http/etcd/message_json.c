@@ -208,42 +208,47 @@ ProtobufCMessage *message_decode_json(const ProtobufCMessageDescriptor *type, st
 
 /* ---- encoding ---- */
 
-static void add_enum(struct text *text, const ProtobufCEnumDescriptor *type, int number)
+static void add_enum(struct text *text, const char *name, const ProtobufCEnumDescriptor *type,
+                     int number)
 {
     const ProtobufCEnumValue *value = protobuf_c_enum_descriptor_get_value(type, number);
     if (value != NULL) {
-        text_printf(text, "\"%s\"", value->name);
+        json_write_plain(text, name, value->name);
     } else {
-        text_add_i64(text, number);
+        json_write_i64(text, name, number);
     }
 }
 
-static void add_in_quotes(struct text *text, ProtobufCType type, const void *value)
+/* Adds a value of the field. `name` is NULL for an element of a repeated field. */
+static void add_value(struct text *text, const char *name, const ProtobufCFieldDescriptor *field,
+                      const void *value, struct splices *splices)
 {
-    text_add_string(text, "\"");
-    if (type == PROTOBUF_C_TYPE_INT64) {
+    switch (field->type) {
+    case PROTOBUF_C_TYPE_MESSAGE:
+        json_begin_object(text, name);
+        message_add_members(text, *(const ProtobufCMessage *const *)value, splices);
+        json_end_object(text);
+        break;
+    case PROTOBUF_C_TYPE_BOOL:
+        json_write_bool(text, name, *(const protobuf_c_boolean *)value != 0);
+        break;
+    case PROTOBUF_C_TYPE_ENUM:
+        add_enum(text, name, field->descriptor, *(const int *)value);
+        break;
+    case PROTOBUF_C_TYPE_INT64:
+        json_begin_string(text, name);
         text_add_i64(text, *(const int64_t *)value);
-    } else if (type == PROTOBUF_C_TYPE_UINT64) {
-        text_add_u64(text, *(const uint64_t *)value);
-    } else if (type == PROTOBUF_C_TYPE_STRING) {
-        text_add_json(text, bytes_of(*(const char *const *)value));
-    } else {
-        text_add_base64(text, bytes_of_field(*(const ProtobufCBinaryData *)value));
-    }
-    text_add_string(text, "\"");
-}
-
-static void add_value(struct text *text, const ProtobufCFieldDescriptor *field, const void *value,
-                      struct splices *splices)
-{
-    if (field->type == PROTOBUF_C_TYPE_MESSAGE) {
-        message_add_json(text, *(const ProtobufCMessage *const *)value, splices);
-    } else if (field->type == PROTOBUF_C_TYPE_BOOL) {
-        text_add_string(text, *(const protobuf_c_boolean *)value ? "true" : "false");
-    } else if (field->type == PROTOBUF_C_TYPE_ENUM) {
-        add_enum(text, field->descriptor, *(const int *)value);
-    } else {
-        add_in_quotes(text, field->type, value);
+        json_end_string(text);
+        break;
+    case PROTOBUF_C_TYPE_UINT64:
+        json_write_u64_string(text, name, *(const uint64_t *)value);
+        break;
+    case PROTOBUF_C_TYPE_STRING:
+        json_write_string(text, name, bytes_of(*(const char *const *)value));
+        break;
+    default:
+        json_write_base64(text, name, bytes_of_field(*(const ProtobufCBinaryData *)value));
+        break;
     }
 }
 
@@ -266,38 +271,32 @@ static void add_array(struct text *text, const ProtobufCMessage *message,
 {
     size_t count = *(const size_t *)member_at(message, field->quantifier_offset);
     const char *values = *(char *const *)member_at(message, field->offset);
-    for (size_t i = 0; i < count; i++) {
-        if (i > 0) text_add_string(text, ",");
-        add_value(text, field, values + i * value_bytes(field), splices);
-    }
+    json_begin_array(text, field->name);
+    for (size_t i = 0; i < count; i++)
+        add_value(text, NULL, field, values + i * value_bytes(field), splices);
+    json_end_array(text);
 }
 
-void message_add_json(struct text *text, const ProtobufCMessage *message, struct splices *splices)
+void message_add_members(struct text *text, const ProtobufCMessage *message,
+                         struct splices *splices)
 {
     /* message_set_elements() stores encoded elements as an unknown field. */
     const ProtobufCMessageUnknownField *elements =
         message->n_unknown_fields > 0 ? message->unknown_fields : NULL;
 
-    const char *separator = "\"";
-    text_add_string(text, "{");
     for (unsigned i = 0; i < message->descriptor->n_fields; i++) {
         const ProtobufCFieldDescriptor *field = &message->descriptor->fields[i];
         bool has_elements = elements != NULL && elements->tag == field->id;
-        bool is_array = field->label == PROTOBUF_C_LABEL_REPEATED;
         if (!has_elements && !is_present(message, field)) continue;
 
-        text_add_string(text, separator);
-        text_add_string(text, field->name);
-        text_add_string(text, is_array ? "\":[" : "\":");
         if (has_elements) {
+            json_begin_array(text, field->name);
             splices_add(splices, text, bytes_make(elements->data, elements->len));
-        } else if (is_array) {
+            json_end_array(text);
+        } else if (field->label == PROTOBUF_C_LABEL_REPEATED) {
             add_array(text, message, field, splices);
         } else {
-            add_value(text, field, member_at(message, field->offset), splices);
+            add_value(text, field->name, field, member_at(message, field->offset), splices);
         }
-        if (is_array) text_add_string(text, "]");
-        separator = ",\"";
     }
-    text_add_string(text, "}");
 }

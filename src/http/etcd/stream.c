@@ -20,10 +20,15 @@ static void send_end(struct etcd_call *call)
     exchange->trailers = call_conclude(exchange, error, &exchange->trailers_count);
     if (call->encoding == ENCODING_JSON && error.code != GRPC_OK) {
         int status = grpc_http_status(error.code);
-        text_printf(&text,
-                    "{\"error\":{\"grpc_code\":%d,\"http_code\":%d,\"message\":\"%s\",\"http_"
-                    "status\":\"%s\"}}\n",
-                    error.code, status, error.text, status_reason(status));
+        json_begin_document(&text);
+        json_begin_object(&text, "error");
+        json_write_u64(&text, "grpc_code", error.code);
+        json_write_i64(&text, "http_code", status);
+        json_write_plain(&text, "message", error.text);
+        json_write_plain(&text, "http_status", status_reason(status));
+        json_end_object(&text);
+        json_end_object(&text);
+        text_add_string(&text, "\n");
     }
     stream_send(exchange, text_bytes(&text), true);
 }
@@ -68,17 +73,16 @@ static bool enqueue(struct exchange *exchange, struct bytes response)
 
 void call_stream_encode(const struct etcd_call *call, struct text *text, const void *response)
 {
+    if (call->encoding == ENCODING_JSON) {
+        message_add_result(text, response, NULL);
+        return;
+    }
     static const uint8_t prefix[GRPC_PREFIX_BYTES];
     size_t begin = text->count;
-    bool is_json = call->encoding == ENCODING_JSON;
-    text_add(text, is_json ? bytes_of("{\"result\":") : bytes_make(prefix, sizeof prefix));
-    message_add(text, call->encoding, response, NULL);
-    if (is_json) {
-        text_add_string(text, "}\n");
-    } else {
-        put_u32_be((uint8_t *)text->data + begin + 1,
-                   (uint32_t)(text->count - begin - GRPC_PREFIX_BYTES));
-    }
+    text_add(text, bytes_make(prefix, sizeof prefix));
+    message_add(text, ENCODING_PROTOBUF, response, NULL);
+    put_u32_be((uint8_t *)text->data + begin + 1,
+               (uint32_t)(text->count - begin - GRPC_PREFIX_BYTES));
 }
 
 void call_stream_send_encoded(struct etcd_call *call, struct bytes responses)

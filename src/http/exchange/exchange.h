@@ -938,8 +938,7 @@ void respond_empty(struct exchange *exchange, int status);
 /* The protocol calls this function when it can accept the next piece of the body. */
 void respond_on_sent(struct exchange *exchange);
 
-/* Adds the JSON of an error. `more` is empty, or contains further members and begins with a
- * comma. */
+/* Adds the JSON of an error. `more` is empty, or contains further members. */
 void failure_add(struct text *text, const struct failure *failure, struct bytes more);
 /* Returns failure_of_outcome() of a result, with the message of a read-only cluster. */
 const struct failure *failure_of_result(struct exchange *exchange, const struct kv_result *result);

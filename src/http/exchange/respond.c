@@ -329,15 +329,14 @@ void respond_outcome(struct exchange *exchange, const struct failure *failure)
 
 void failure_add(struct text *text, const struct failure *failure, struct bytes more)
 {
-    text_add_string(text, "{\"error\":{\"code\":\"");
-    text_add_string(text, failure->code);
-    text_add_string(text, "\",\"message\":\"");
-    text_add_string(text, failure->message);
-    text_add_string(text, "\",\"outcome\":\"");
-    text_add_string(text, outcome_of(failure));
-    text_add_string(text, "\"");
-    text_add(text, more);
-    text_add_string(text, "}}");
+    json_begin_document(text);
+    json_begin_object(text, "error");
+    json_write_plain(text, "code", failure->code);
+    json_write_plain(text, "message", failure->message);
+    json_write_plain(text, "outcome", outcome_of(failure));
+    if (more.count > 0) json_write_encoded(text, NULL, more);
+    json_end_object(text);
+    json_end_object(text);
 }
 
 /* Returns whether an EventSource has asked for a watch. The HTML standard makes an EventSource
@@ -414,8 +413,7 @@ void respond_failure_with(struct exchange *exchange, const struct failure *failu
                           const char *name, uint64_t value)
 {
     struct text more = text_make(exchange->pool, FAILURE_MORE_BYTES);
-    text_printf(&more, ",\"%s\":", name);
-    text_add_u64(&more, value);
+    json_write_u64(&more, name, value);
     respond_failure_and(exchange, failure, text_bytes(&more));
 }
 
@@ -429,8 +427,8 @@ void respond_operation_failed(struct exchange *exchange, const struct failure *f
                               const char *branch, uint64_t position)
 {
     struct text more = text_make(exchange->pool, FAILURE_MORE_BYTES);
-    text_printf(&more, ",\"branch\":\"%s\"", branch);
-    item_add_number(&more, ",\"operation\":", position);
+    json_write_plain(&more, "branch", branch);
+    json_write_u64(&more, "operation", position);
     respond_failure_and(exchange, failure, text_bytes(&more));
 }
 

@@ -11,14 +11,21 @@ static void respond_checkpoint(struct exchange *exchange, const uint64_t *revisi
                                const raft_index *indexes, uint32_t count)
 {
     struct text text = text_make(exchange->pool, RESPONSE_BYTES);
-    text_add_string(&text, "{\"position\":\"");
+    json_begin_document(&text);
+    json_begin_string(&text, "position");
     watch_position_add(&text, revisions, count, exchange->server->cluster_text);
-    text_add_string(&text, indexes != NULL ? "\",\"tablets\":[" : "\"}");
-    for (uint32_t i = 0; i < count && indexes != NULL; i++) {
-        item_add_number(&text, "{\"index\":", indexes[i]);
-        item_add_number(&text, ",\"revision\":", revisions[i]);
-        text_add_string(&text, i + 1 < count ? "}," : "}]}");
+    json_end_string(&text);
+    if (indexes != NULL) {
+        json_begin_array(&text, "tablets");
+        for (uint32_t i = 0; i < count; i++) {
+            json_begin_object(&text, NULL);
+            json_write_u64(&text, "index", indexes[i]);
+            json_write_u64(&text, "revision", revisions[i]);
+            json_end_object(&text);
+        }
+        json_end_array(&text);
     }
+    json_end_object(&text);
     respond_json(exchange, 201, &text);
 }
 

@@ -62,9 +62,10 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
     } else {
         if (is_sharded) exchange->revision = exchange->causal_token_us = 0;
         struct text text = text_make(exchange->pool, 48);
-        item_add_number(&text, "{\"deleted\":", deletion->deleted_count);
-        bool is_atomic = !is_sharded && deletion->steps_count == 1;
-        text_add_string(&text, is_atomic ? ",\"atomic\":true}" : ",\"atomic\":false}");
+        json_begin_document(&text);
+        json_write_u64(&text, "deleted", deletion->deleted_count);
+        json_write_bool(&text, "atomic", !is_sharded && deletion->steps_count == 1);
+        json_end_object(&text);
         respond_json(exchange, 200, &text);
         return;
     }

@@ -12,28 +12,20 @@
 static void add_outcome(struct text *text, const struct exchange *exchange,
                         const struct kv_result *result)
 {
-    text_add_string(text, "{");
     item_add_key(text, exchange->key);
-    item_add_number(text, ",\"revision\":", result->revision);
+    json_write_u64(text, "revision", result->revision);
     if (result->status == KV_DELETED) {
-        text_add_string(text, ",\"deleted\":true}");
+        json_write_bool(text, "deleted", true);
         return;
     }
 
-    item_add_number(text, ",\"version\":", result->version);
+    json_write_u64(text, "version", result->version);
     enum command_type type = exchange->command_type;
-    if (command_has_flag(type, CMD_HAS_OPERAND)) {
-        text_add_string(text, ",\"value\":");
-        text_add_i64(text, result->new_value);
-    }
-    if (!command_has_flag(type, CMD_HAS_VALUE)) {
-        text_add_string(text, "}");
-        return;
-    }
+    if (command_has_flag(type, CMD_HAS_OPERAND)) json_write_i64(text, "value", result->new_value);
+    if (!command_has_flag(type, CMD_HAS_VALUE)) return;
 
-    if (type == COMMAND_APPEND) item_add_number(text, ",\"length\":", result->new_length);
-    text_add_string(text,
-                    result->status == KV_REPLACED ? ",\"replaced\":true}" : ",\"replaced\":false}");
+    if (type == COMMAND_APPEND) json_write_u64(text, "length", result->new_length);
+    json_write_bool(text, "replaced", result->status == KV_REPLACED);
 }
 
 static void on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
@@ -51,7 +43,9 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
 
     respond_etag(exchange, result->revision);
     struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES + exchange->key.count * 2);
+    json_begin_document(&text);
     add_outcome(&text, exchange, result);
+    json_end_object(&text);
     bool is_created =
         result->status == KV_CREATED && command_has_flag(exchange->command_type, CMD_HAS_VALUE);
     respond_json(exchange, is_created ? 201 : 200, &text);

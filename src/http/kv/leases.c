@@ -20,8 +20,8 @@ static struct lease_request *lease_of(const struct exchange *exchange)
 static struct text begin_response(struct exchange *exchange, uint64_t id)
 {
     struct text text = respond_make_text(exchange, RESPONSE_BYTES);
-    item_add_number(&text, "{\"lease\":\"", id);
-    text_add_string(&text, "\"");
+    json_begin_document(&text);
+    json_write_u64_string(&text, "lease", id);
     return text;
 }
 
@@ -39,11 +39,11 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     bool is_grant = exchange->command_type == COMMAND_GRANT;
     struct text text = begin_response(exchange, is_grant ? result->lease_id : lease->id);
     if (exchange->command_type == COMMAND_REVOKE) {
-        item_add_number(&text, ",\"deleted\":", result->deleted_count);
+        json_write_u64(&text, "deleted", result->deleted_count);
     } else {
-        item_add_number(&text, ",\"ttl\":", is_grant ? lease->ttl_s : result->ttl_s);
+        json_write_u64(&text, "ttl", is_grant ? lease->ttl_s : result->ttl_s);
     }
-    text_add_string(&text, "}");
+    json_end_object(&text);
     respond_json(exchange, is_grant ? 201 : 200, &text);
 }
 
@@ -71,14 +71,14 @@ static void add_keys(struct text *text, const struct lease_page *page)
 {
     struct reader keys = reader_make(page->keys);
     struct bytes key = bytes_make(NULL, 0);
-    text_add_string(text, ",\"keys\":[");
+    json_begin_array(text, "keys");
     while (reader_left(&keys) > 0) {
-        text_add_string(text, key.count > 0 ? ",{" : "{");
+        json_begin_object(text, NULL);
         key = read_block(&keys);
         item_add_key(text, key);
-        text_add_string(text, "}");
+        json_end_object(text);
     }
-    text_add_string(text, "]");
+    json_end_array(text);
     item_add_next(text, page->has_more ? key : bytes_make(NULL, 0));
 }
 
@@ -113,10 +113,10 @@ static void respond_page(struct exchange *exchange, struct bytes source)
     }
 
     struct text text = begin_response(exchange, lease_of(exchange)->id);
-    item_add_number(&text, ",\"ttl\":", page.lease.ttl_s);
-    item_add_number(&text, ",\"remaining\":", page.remaining_s);
+    json_write_u64(&text, "ttl", page.lease.ttl_s);
+    json_write_u64(&text, "remaining", page.remaining_s);
     if (has_keys) add_keys(&text, &page);
-    text_add_string(&text, "}");
+    json_end_object(&text);
     respond_json(exchange, 200, &text);
 }
 
@@ -179,18 +179,16 @@ static bool may_list(const struct exchange *exchange, const struct lease *lease)
     return exchange_is_admin(exchange) || token_allows_all(&exchange->caller->token, RIGHT_WRITE);
 }
 
-static void add_listed(struct text *text, const struct lease_page *page, bool is_first)
+static void add_listed(struct text *text, const struct lease_page *page)
 {
-    item_add_number(text, is_first ? "{\"lease\":\"" : ",{\"lease\":\"", page->lease.id);
-    item_add_number(text, "\",\"ttl\":", page->lease.ttl_s);
-    item_add_number(text, ",\"remaining\":", page->remaining_s);
+    json_begin_object(text, NULL);
+    json_write_u64_string(text, "lease", page->lease.id);
+    json_write_u64(text, "ttl", page->lease.ttl_s);
+    json_write_u64(text, "remaining", page->remaining_s);
     if (lease_id_tablet(page->lease.id) != 0)
-        item_add_number(text, ",\"tablet\":", lease_id_tablet(page->lease.id));
-    if (page->lease.owner.count > 0) {
-        text_add_string(text, ",\"owner\":");
-        (void)item_add_bytes(text, page->lease.owner); /* the name of a token is text */
-    }
-    text_add_string(text, "}");
+        json_write_u64(text, "tablet", lease_id_tablet(page->lease.id));
+    if (page->lease.owner.count > 0) item_add_bytes(text, "owner", NULL, page->lease.owner);
+    json_end_object(text);
 }
 
 static void on_listed(struct exchange *exchange, enum tl_err err, uint32_t at,
@@ -199,18 +197,19 @@ static void on_listed(struct exchange *exchange, enum tl_err err, uint32_t at,
     (void)at;
     if (!exchange_expect_ok(exchange, err)) return;
     struct text text = respond_make_text(exchange, RESPONSE_BYTES);
-    text_add_string(&text, "{\"leases\":[");
+    json_begin_document(&text);
+    json_begin_array(&text, "leases");
 
     struct reader rows = reader_make(result->rows);
     struct bytes key, content_type, value;
     struct row_header header;
     struct lease_page page = {};
-    for (uint32_t count = 0; fetch_row_next(&rows, &key, &header, &content_type, &value);) {
+    while (fetch_row_next(&rows, &key, &header, &content_type, &value)) {
         bool is_valid = listed_lease_decode(key, &page);
         TL_ASSERT(is_valid); /* fetch_is_served() has checked the rows of a peer */
-        if (page.lease.ttl_s != 0 && may_list(exchange, &page.lease))
-            add_listed(&text, &page, count++ == 0);
+        if (page.lease.ttl_s != 0 && may_list(exchange, &page.lease)) add_listed(&text, &page);
     }
+    json_end_array(&text);
 
     /* The ids of a tablet's leases are above those of the tablets before it. */
     uint64_t next = page.lease.id;
@@ -218,8 +217,12 @@ static void on_listed(struct exchange *exchange, enum tl_err err, uint32_t at,
         bool is_last_group = exchange->group == http_data_groups_count(exchange->server);
         next = is_last_group ? 0 : lease_id_make(exchange->group + 1, 0) - 1;
     }
-    if (next != 0) item_add_number(&text, "],\"next\":\"", next);
-    text_add_string(&text, next != 0 ? "\"}" : "],\"next\":null}");
+    if (next != 0) {
+        json_write_u64_string(&text, "next", next);
+    } else {
+        json_write_null(&text, "next");
+    }
+    json_end_object(&text);
     respond_json(exchange, 200, &text);
 }
 

@@ -25,7 +25,6 @@
 #define PAGE_TIME_NS 10000000ull /* the longest time for which a page pins its view */
 #define COUNT_TIME_NS 1000000ull /* the time that a count may run in one turn */
 #define RESPONSE_BYTES 16384u
-#define RESPONSE_HEAD "{\"items\":["
 #define ROUNDS_MAX 4u /* rounds of fetches from the tablets in one pass */
 #define TABLETS_ALL ((1u << (TABLETS_COUNT + 1)) - 2u)
 
@@ -176,32 +175,43 @@ static bool is_folder(const struct scan *scan, struct bytes name)
     return key_is_folder(name, scan->page.range.prefix.count, scan->page.range.delimiter);
 }
 
+/* Writes the beginning of the response, and drops the items so far. */
+static void begin_items(struct text *text)
+{
+    text->count = 0;
+    json_begin_document(text);
+    json_begin_array(text, "items");
+}
+
 static void add_item(struct scan *scan, struct bytes key, const struct row_header *header,
                      struct bytes content_type, struct bytes value)
 {
     struct text *text = &scan->text;
     if (text->is_refused) return;
-    text_add_string(text, scan->page.rows_count > 0 ? ",{" : "{");
+    json_begin_object(text, NULL);
     item_add_key(text, key);
     if (scan->item == VERSIONS_INDEX) {
         if (!versions_add_index(text, value)) text_discard(text);
-        text_add_string(text, "}");
+        json_end_object(text);
         return;
     }
     if (is_folder(scan, key)) {
-        text_add_string(text, ",\"folder\":true,\"revision\":0,\"version\":0}");
+        json_write_bool(text, "folder", true);
+        json_write_u64(text, "revision", 0);
+        json_write_u64(text, "version", 0);
+        json_end_object(text);
         return;
     }
     if (scan->page.has_no_values) {
-        item_add_number(text, ",\"bytes\":", header->value_bytes);
+        json_write_u64(text, "bytes", header->value_bytes);
     } else {
         item_add_value(text, value);
     }
     if (scan->has_content_types) item_add_content_type(text, content_type);
-    item_add_number(text, ",\"revision\":", header->revision);
-    item_add_number(text, ",\"version\":", header->version);
+    json_write_u64(text, "revision", header->revision);
+    json_write_u64(text, "version", header->version);
     item_add_expiry(text, header->ttl_s, header->expiry.lease);
-    text_add_string(text, "}");
+    json_end_object(text);
 }
 
 static void on_row(void *context, struct bytes key, const struct row_header *header,
@@ -232,11 +242,11 @@ static void respond_scan(struct exchange *exchange, uint64_t rows_count)
     struct scan *scan = scan_of(exchange);
     if (!scan->page.is_last && stays_at_position(exchange))
         node_demand_history(exchange->server->node, NODE_HISTORY_READ);
-    text_add_string(&scan->text, "]");
+    json_end_array(&scan->text);
     item_add_next(&scan->text,
                   bytes_make(scan->page.next, scan->page.is_last ? 0 : scan->page.next_bytes));
-    item_add_number(&scan->text, ",\"count\":", rows_count);
-    text_add_string(&scan->text, "}");
+    json_write_u64(&scan->text, "count", rows_count);
+    json_end_object(&scan->text);
     respond_json(exchange, 200, &scan->text);
 }
 
@@ -267,7 +277,7 @@ static void fail_here(struct exchange *exchange, enum tl_err err)
         respond_failure(exchange, failure_of_err(err));
         return;
     }
-    scan_of(exchange)->text.count = strlen(RESPONSE_HEAD);
+    begin_items(&scan_of(exchange)->text);
     serve_tablets(exchange);
 }
 
@@ -601,7 +611,7 @@ static void serve(struct exchange *exchange, enum versions_item item)
 
     scan->page.context = scan;
     scan->text = respond_make_text(exchange, RESPONSE_BYTES);
-    text_add_string(&scan->text, RESPONSE_HEAD);
+    begin_items(&scan->text);
 
     if (item != VERSIONS_NONE && !http_has_format_9(exchange->server)) {
         scan->page.is_last = true;

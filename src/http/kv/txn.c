@@ -27,13 +27,12 @@ static void add_result_head(struct txn_response *response)
 {
     struct text *text = &response->text;
     const struct txn_op *op = &response->ops[response->position];
-    text_add_string(text, response->position > 0 ? ",{\"op\":\"" : "{\"op\":\"");
-    text_add_string(text, command_row(op->type)->name);
-    text_add_string(text, "\",");
+    json_begin_object(text, NULL);
+    json_write_plain(text, "op", command_row(op->type)->name);
     item_add_key(text, op->key);
     if (op->type != COMMAND_GET) return;
     response->is_in_value = response->result.status == KV_FOUND;
-    text_add_string(text, response->is_in_value ? ",\"exists\":true" : ",\"exists\":false");
+    json_write_bool(text, "exists", response->is_in_value);
     if (response->is_in_value) item_value_begin(text, response->result.value, &response->value);
 }
 
@@ -51,24 +50,22 @@ static void add_result_end(struct txn_response *response)
     const struct txn_result *result = &response->result;
     enum command_type type = response->ops[response->position].type;
     if (type == COMMAND_DELETE) {
-        text_add_string(text,
-                        result->status == KV_DELETED ? ",\"deleted\":true" : ",\"deleted\":false");
+        json_write_bool(text, "deleted", result->status == KV_DELETED);
     } else if (command_has_flag(type, CMD_HAS_OPERAND)) {
-        text_add_string(text, ",\"value\":");
-        text_add_i64(text, result->new_value);
+        json_write_i64(text, "value", result->new_value);
     } else if (type == COMMAND_APPEND) {
-        item_add_number(text, ",\"length\":", result->new_length);
+        json_write_u64(text, "length", result->new_length);
     }
 
     if (result->revision != 0) {
-        item_add_number(text, ",\"revision\":", result->revision);
+        json_write_u64(text, "revision", result->revision);
     } else if (result->status != KV_NOT_FOUND) {
-        text_add_string(text, ",\"revision\":null"); /* a write in another tablet than the home */
+        json_write_null(text, "revision"); /* a write in another tablet than the home */
     }
-    if (result->version != 0) item_add_number(text, ",\"version\":", result->version);
-    if (result->status == KV_CREATED) text_add_string(text, ",\"replaced\":false");
-    if (result->status == KV_REPLACED) text_add_string(text, ",\"replaced\":true");
-    text_add_string(text, "}");
+    if (result->version != 0) json_write_u64(text, "version", result->version);
+    if (result->status == KV_CREATED) json_write_bool(text, "replaced", false);
+    if (result->status == KV_REPLACED) json_write_bool(text, "replaced", true);
+    json_end_object(text);
     response->position++;
 }
 
@@ -89,16 +86,17 @@ static bool add_step(struct txn_response *response)
 
 static void add_outcome(struct text *text, const struct txn_response *response)
 {
-    text_add_string(text, response->has_succeeded ? "{\"succeeded\":true" : "{\"succeeded\":false");
-    item_add_number(text, ",\"revision\":", response->revision);
-    text_add_string(text, ",\"results\":");
+    json_begin_document(text);
+    json_write_bool(text, "succeeded", response->has_succeeded);
+    json_write_u64(text, "revision", response->revision);
 }
 
 static void respond_without_results(struct exchange *exchange)
 {
     struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
     add_outcome(&text, exchange->handler_state);
-    text_add_string(&text, "null}");
+    json_write_null(&text, "results");
+    json_end_object(&text);
     respond_json(exchange, 200, &text);
 }
 
@@ -141,7 +139,8 @@ static void continue_response(struct exchange *exchange)
         if (!text->is_refused) exchange_use_turn(exchange, text->count - before);
     }
 
-    text_add_string(text, "]}");
+    json_end_array(text);
+    json_end_object(text);
     if (text->is_refused) {
         respond_without_memory(exchange);
     } else if (!reader_is_done(&response->results)) {
@@ -217,7 +216,7 @@ static void begin_response(struct exchange *exchange, const struct kv_result *re
     response->text = respond_make_text(exchange, RESPONSE_FIXED_BYTES + result->results.count +
                                                      response->ops_count * RESPONSE_RESULT_BYTES);
     add_outcome(&response->text, response);
-    text_add_string(&response->text, "[");
+    json_begin_array(&response->text, "results");
     if (is_small(response)) {
         continue_response(exchange);
     } else {

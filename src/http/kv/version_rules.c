@@ -42,18 +42,17 @@ static void add_rule(struct text *text, const struct exchange *exchange,
                      const struct version_rules *rules, const struct version_rule *rule)
 {
     const char *state = state_of(exchange, rules, rule);
-    text_add_string(text, "{\"prefix\":");
-    if (!item_add_bytes(text, rule->prefix))
-        text_add_string(text, ",\"prefix_encoding\":\"base64\"");
-    item_add_number(text, ",\"count\":", rule->count);
-    item_add_number(text, ",\"deleted_for\":", rule->deleted_for_s);
-    text_printf(text, ",\"state\":\"%s\"", state);
+    json_begin_object(text, NULL);
+    item_add_bytes(text, "prefix", "prefix_encoding", rule->prefix);
+    json_write_u64(text, "count", rule->count);
+    json_write_u64(text, "deleted_for", rule->deleted_for_s);
+    json_write_plain(text, "state", state);
     if (strcmp(state, "ready") == 0) {
-        item_add_number(text, ",\"horizon_us\":", rule->horizon_us);
+        json_write_u64(text, "horizon_us", rule->horizon_us);
         if (!http_is_sharded(exchange->server))
-            item_add_number(text, ",\"horizon_revision\":", rule->horizon_revision);
+            json_write_u64(text, "horizon_revision", rule->horizon_revision);
     }
-    text_add_string(text, "}");
+    json_end_object(text);
 }
 
 static void respond_rules(struct exchange *exchange)
@@ -71,16 +70,15 @@ static void respond_rules(struct exchange *exchange)
     }
 
     struct text text = text_make(exchange->pool, 256);
-    const char *separator = "";
-    text_add_string(&text, "{\"rules\":[");
+    json_begin_document(&text);
+    json_begin_array(&text, "rules");
     for (const struct version_rule *rule = merged.all; rule < merged.all + merged.count; rule++) {
-        if (!prefixes_overlap(rule->prefix, request->prefix)) continue;
-        text_add_string(&text, separator);
-        add_rule(&text, exchange, &merged, rule);
-        separator = ",";
+        if (prefixes_overlap(rule->prefix, request->prefix))
+            add_rule(&text, exchange, &merged, rule);
     }
-    item_add_number(&text, "],\"time_us\":", request->clock_us);
-    text_add_string(&text, "}");
+    json_end_array(&text);
+    json_write_u64(&text, "time_us", request->clock_us);
+    json_end_object(&text);
     respond_json(exchange, 200, &text);
 }
 

@@ -9,9 +9,7 @@
 
 static void add_author(struct text *text, const char *name, struct bytes author)
 {
-    if (author.count == 0) return;
-    text_add_string(text, name);
-    (void)item_add_bytes(text, author); /* names are UTF-8 */
+    if (author.count > 0) item_add_bytes(text, name, NULL, author); /* names are UTF-8 */
 }
 
 static void add_version(struct text *text, const struct version *version, bool is_repeated)
@@ -20,21 +18,20 @@ static void add_version(struct text *text, const struct version *version, bool i
                                           [VERSION_DELETE] = "delete",
                                           [VERSION_EXPIRE] = "expire",
                                           [VERSION_TOUCH] = "touch"};
-    item_add_number(text, "{\"revision\":", version->revision);
-    item_add_number(text, ",\"time_us\":", version->time_us);
-    text_add_string(text, ",\"change\":\"");
-    text_add_string(text, changes[version->change]);
-    text_add_string(text, "\"");
-    add_author(text, ",\"author\":", version->author);
-    if (!version_is_deletion(version)) item_add_number(text, ",\"bytes\":", version->value_bytes);
-    if (version->attempt_us != 0) item_add_number(text, ",\"attempt_us\":", version->attempt_us);
-    if (version->has_expiry) text_add_string(text, ",\"expires\":true");
-    if (version->is_purged) text_add_string(text, ",\"purged\":true");
-    if (version->is_adopted) text_add_string(text, ",\"adopted\":true");
+    json_begin_object(text, NULL);
+    json_write_u64(text, "revision", version->revision);
+    json_write_u64(text, "time_us", version->time_us);
+    json_write_plain(text, "change", changes[version->change]);
+    add_author(text, "author", version->author);
+    if (!version_is_deletion(version)) json_write_u64(text, "bytes", version->value_bytes);
+    if (version->attempt_us != 0) json_write_u64(text, "attempt_us", version->attempt_us);
+    if (version->has_expiry) json_write_bool(text, "expires", true);
+    if (version->is_purged) json_write_bool(text, "purged", true);
+    if (version->is_adopted) json_write_bool(text, "adopted", true);
     if (version->repeat.revision != 0)
-        item_add_number(text, ",\"last_revision\":", version->repeat.revision);
-    if (is_repeated) text_add_string(text, ",\"repeated\":true");
-    text_add_string(text, "}");
+        json_write_u64(text, "last_revision", version->repeat.revision);
+    if (is_repeated) json_write_bool(text, "repeated", true);
+    json_end_object(text);
 }
 
 /* Lists the last write of a key if it has only repeated the newest version. Programs take the first
@@ -49,24 +46,21 @@ static void add_repeat(struct text *text, const struct version *newest)
                                   .value_bytes = newest->value_bytes,
                                   .has_expiry = newest->has_expiry};
     add_version(text, &write, true);
-    text_add_string(text, ",");
 }
 
 bool versions_add_index(struct text *text, struct bytes value)
 {
     struct version_index index;
     if (!version_index_decode(value, &index)) return false;
-    item_add_number(text, ",\"first_us\":", index.first_us);
-    item_add_number(text, ",\"first_revision\":", index.first_revision);
-    if (index.purged_us != 0) item_add_number(text, ",\"purged_us\":", index.purged_us);
-    add_author(text, ",\"purged_by\":", index.purged_by);
+    json_write_u64(text, "first_us", index.first_us);
+    json_write_u64(text, "first_revision", index.first_revision);
+    if (index.purged_us != 0) json_write_u64(text, "purged_us", index.purged_us);
+    add_author(text, "purged_by", index.purged_by);
 
-    text_add_string(text, ",\"versions\":[");
+    json_begin_array(text, "versions");
     add_repeat(text, &index.versions[index.count - 1]);
-    for (uint32_t i = index.count; i-- > 0;) {
-        add_version(text, &index.versions[i], false);
-        text_add_string(text, i > 0 ? "," : "]");
-    }
+    for (uint32_t i = index.count; i-- > 0;) add_version(text, &index.versions[i], false);
+    json_end_array(text);
     return true;
 }
 
@@ -82,13 +76,13 @@ struct version_read {
 static void respond_index(struct exchange *exchange, struct bytes value)
 {
     struct text text = text_make(exchange->pool, 4 * value.count + 2 * exchange->key.count);
-    text_add_string(&text, "{");
+    json_begin_document(&text);
     item_add_key(&text, exchange->key);
     if (!versions_add_index(&text, value)) {
         respond_failure(exchange, failure_of_err(TL_ERR_NEWER_FORMAT));
         return;
     }
-    text_add_string(&text, "}");
+    json_end_object(&text);
     respond_json(exchange, 200, &text);
 }
 
@@ -202,8 +196,10 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
         start_step(exchange, purge->bounds.start);
     } else {
         struct text text = text_make(exchange->pool, 48);
-        item_add_number(&text, "{\"purged\":", purge->purged_count);
-        text_add_string(&text, purge->hides_history ? ",\"hidden\":true}" : "}");
+        json_begin_document(&text);
+        json_write_u64(&text, "purged", purge->purged_count);
+        if (purge->hides_history) json_write_bool(&text, "hidden", true);
+        json_end_object(&text);
         respond_json(exchange, 200, &text);
     }
 }

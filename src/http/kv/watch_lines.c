@@ -19,7 +19,10 @@ bool watch_position_parse(struct bytes text, uint32_t count, uint64_t *out_posit
 void watch_position_add(struct text *text, const uint64_t *positions, uint32_t count,
                         const char *cluster)
 {
-    for (uint32_t i = 0; i < count; i++) item_add_number(text, i > 0 ? "." : "", positions[i]);
+    for (uint32_t i = 0; i < count; i++) {
+        if (i > 0) text_add_string(text, ".");
+        text_add_u64(text, positions[i]);
+    }
     text_add_string(text, "@");
     text_add_string(text, cluster);
 }
@@ -38,14 +41,18 @@ static void begin_line(const struct watch_lines *lines, struct text *text)
         add_position(lines, text);
         text_add_string(text, "\ndata: ");
     }
-    text_add_string(text, "{\"position\":\"");
+    json_begin_document(text);
+    json_begin_string(text, "position");
     add_position(lines, text);
-    text_add_string(text, "\",\"events\":[");
+    json_end_string(text);
+    json_begin_array(text, "events");
 }
 
 static void end_line(const struct watch_lines *lines, struct text *text)
 {
-    text_add_string(text, lines->is_event_stream ? "]}\n\n" : "]}\n");
+    json_end_array(text);
+    json_end_object(text);
+    text_add_string(text, lines->is_event_stream ? "\n\n" : "\n");
 }
 
 void watch_lines_add_progress(const struct watch_lines *lines, struct text *text)
@@ -87,14 +94,15 @@ static void begin_previous(struct watch_lines *lines, struct text *text)
 {
     struct row_header header;
     if (lines->event.previous.count == 0) {
-        text_add_string(text, "}");
+        json_end_object(text);
         lines->stage = WATCH_STAGE_NEXT;
         return;
     }
     enum tl_err err = row_decode(lines->event.previous, false, &header);
     TL_ASSERT(err == TL_OK);
-    item_add_number(text, ",\"previous\":{\"revision\":", header.revision);
-    item_add_number(text, ",\"version\":", header.version);
+    json_begin_object(text, "previous");
+    json_write_u64(text, "revision", header.revision);
+    json_write_u64(text, "version", header.version);
     begin_row(lines, text, lines->event.previous);
     lines->stage = WATCH_STAGE_PREVIOUS;
 }
@@ -105,16 +113,15 @@ static void begin_event(struct watch_lines *lines, struct text *text)
 
     /* All events of a revision share one line, so that a client never resumes in the middle of a
      * transaction. */
-    if (lines->is_in_line && event->revision == lines->positions[lines->place]) {
-        text_add_string(text, ",");
-    } else {
+    if (!lines->is_in_line || event->revision != lines->positions[lines->place]) {
         if (lines->is_in_line) end_line(lines, text);
         lines->positions[lines->place] = event->revision;
         begin_line(lines, text);
     }
     lines->is_in_line = true;
 
-    text_add_string(text, event->row.count > 0 ? "{\"op\":\"put\"," : "{\"op\":\"delete\",");
+    json_begin_object(text, NULL);
+    json_write_plain(text, "op", event->row.count > 0 ? "put" : "delete");
     item_add_key(text, event->key);
     if (event->row.count > 0) {
         begin_row(lines, text, event->row);
@@ -122,8 +129,8 @@ static void begin_event(struct watch_lines *lines, struct text *text)
         return;
     }
 
-    item_add_number(text, ",\"revision\":", event->revision);
-    if (event->is_expired) text_add_string(text, ",\"expired\":true");
+    json_write_u64(text, "revision", event->revision);
+    if (event->is_expired) json_write_bool(text, "expired", true);
     begin_previous(lines, text);
 }
 
@@ -137,6 +144,7 @@ void watch_lines_begin(struct watch_lines *lines, uint32_t place, struct bytes e
 
 bool watch_lines_step(struct watch_lines *lines, struct text *text)
 {
+    if (lines->is_in_line) json_resume(text); /* The last step may have had another text. */
     switch (lines->stage) {
     case WATCH_STAGE_NEXT:
         if (event_next(&lines->events, &lines->event)) {
@@ -148,13 +156,14 @@ bool watch_lines_step(struct watch_lines *lines, struct text *text)
         return false;
     case WATCH_STAGE_ROW:
         if (!add_value_piece(lines, text)) break;
-        item_add_number(text, ",\"revision\":", lines->event.revision);
-        item_add_number(text, ",\"version\":", lines->header.version);
+        json_write_u64(text, "revision", lines->event.revision);
+        json_write_u64(text, "version", lines->header.version);
         begin_previous(lines, text);
         break;
     case WATCH_STAGE_PREVIOUS:
         if (!add_value_piece(lines, text)) break;
-        text_add_string(text, "}}");
+        json_end_object(text);
+        json_end_object(text);
         lines->stage = WATCH_STAGE_NEXT;
         break;
     }

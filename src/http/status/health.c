@@ -98,7 +98,7 @@ static void add_groups(struct text *text, const char *label, uint64_t groups)
     if (groups == 0) return;
     text_add_string(text, label);
     for (raft_group group = 0; group < NODE_GROUPS_MAX; group++) {
-        if ((groups >> group & 1) != 0) item_add_number(text, " ", group);
+        if ((groups >> group & 1) != 0) text_printf(text, " %u", group);
     }
     text_add_string(text, "\n");
 }

@@ -2,29 +2,15 @@
 
 #include "syntax.h"
 
-bool item_add_bytes(struct text *text, struct bytes bytes)
-{
-    bool is_text = utf8_is_valid(bytes);
-    text_add_string(text, "\"");
-    if (is_text) {
-        text_add_json(text, bytes);
-    } else {
-        text_add_base64(text, bytes);
-    }
-    text_add_string(text, "\"");
-    return is_text;
-}
-
 void item_add_key(struct text *text, struct bytes key)
 {
-    text_add_string(text, "\"key\":");
-    if (!item_add_bytes(text, key)) text_add_string(text, ",\"key_encoding\":\"base64\"");
+    item_add_bytes(text, "key", "key_encoding", key);
 }
 
 void item_value_begin(struct text *text, struct bytes value, struct item_value *out_item)
 {
     *out_item = (struct item_value){.left = value, .is_text = utf8_is_valid(value)};
-    text_add_string(text, ",\"value\":\"");
+    json_begin_string(text, "value");
 }
 
 void item_value_add_piece(struct text *text, struct item_value *item, size_t bytes_max)
@@ -41,8 +27,12 @@ void item_value_add_piece(struct text *text, struct item_value *item, size_t byt
 
 void item_value_end(struct text *text, const struct item_value *item)
 {
-    text_add_string(text,
-                    item->is_text ? "\",\"encoding\":\"utf-8\"" : "\",\"encoding\":\"base64\"");
+    json_end_string(text);
+    if (item->is_text) {
+        json_write_plain(text, "encoding", "utf-8");
+    } else {
+        json_write_plain(text, "encoding", "base64");
+    }
 }
 
 void item_add_value(struct text *text, struct bytes value)
@@ -56,33 +46,29 @@ void item_add_value(struct text *text, struct bytes value)
 void item_add_content_type(struct text *text, struct bytes stored)
 {
     struct bytes content_type = content_type_to_send(stored);
-    if (content_type.count == 0) return;
-    text_add_string(text, ",\"content_type\":\"");
-    text_add_json(text, content_type);
-    text_add_string(text, "\"");
+    if (content_type.count > 0) json_write_string(text, "content_type", content_type);
 }
 
 void item_add_next(struct text *text, struct bytes key)
 {
-    text_add_string(text, key.count > 0 ? ",\"next\":" : ",\"next\":null");
-    if (key.count > 0 && !item_add_bytes(text, key)) {
-        text_add_string(text, ",\"next_encoding\":\"base64\"");
+    if (key.count > 0) {
+        item_add_bytes(text, "next", "next_encoding", key);
+    } else {
+        json_write_null(text, "next");
     }
 }
 
 void item_add_expiry(struct text *text, uint64_t ttl_s, uint64_t lease)
 {
-    if (ttl_s != 0) item_add_number(text, ",\"ttl\":", ttl_s);
-    if (lease == 0) return;
-    item_add_number(text, ",\"lease\":\"", lease);
-    text_add_string(text, "\"");
+    if (ttl_s != 0) json_write_u64(text, "ttl", ttl_s);
+    if (lease != 0) json_write_u64_string(text, "lease", lease);
 }
 
 void item_add_hash(struct text *text, const char *name, struct hash128 hash)
 {
     char hex[HASH_TEXT_BYTES];
     hash_format(hash, hex);
-    text_printf(text, "%s\"%s\"", name, hex);
+    json_write_plain(text, name, hex);
 }
 
 void item_add_number(struct text *text, const char *name, uint64_t value)

@@ -26,12 +26,23 @@ struct text {
     void *context;
     /* True after reserve() has refused; the text is then empty and ignores additions. */
     bool is_refused;
+    bool needs_comma; /* the state of json_writer.h: true if a comma precedes the next value */
 };
 
 struct text text_make(h2o_mem_pool_t *pool, size_t capacity);
 
 /* Ensures capacity for `count` more bytes. Returns false if the memory is refused. */
 bool text_reserve(struct text *text, size_t count);
+
+/* Appends `count` (> 0) bytes, which the caller must set at *out_at. Returns false if the memory is
+ * refused. */
+static inline bool text_extend(struct text *text, size_t count, char **out_at)
+{
+    if (text->capacity - text->count < count && !text_reserve(text, count)) return false;
+    *out_at = text->data + text->count;
+    text->count += count;
+    return true;
+}
 
 /* Frees the memory of a text that has reserve(), and sets is_refused. The text can be used again
  * after that field is cleared. */

@@ -34,8 +34,8 @@ static void expect_value(const char *content_type, struct bytes value, const cha
     for (int is_text = 0; is_text <= 1; is_text++) {
         const char *expected = is_text ? as_text : as_json;
         struct text text = text_make(&pool, 16);
-        bool is_there =
-            is_text ? causal_add_value_text(&text, &row) : causal_add_value(&text, &row);
+        bool is_there = is_text ? causal_add_value_text(&text, NULL, &row)
+                                : causal_add_value(&text, NULL, &row);
         cr_assert_eq(is_there, expected != NULL);
         cr_assert_eq(text.count, expected != NULL ? strlen(expected) : 0);
         cr_assert_eq(memcmp(text.data, expected != NULL ? expected : "", text.count), 0, "%.*s",
