@@ -289,11 +289,15 @@ void message_add_members(struct text *text, const ProtobufCMessage *message,
         bool has_elements = elements != NULL && elements->tag == field->id;
         if (!has_elements && !is_present(message, field)) continue;
 
-        if (has_elements) {
+        bool is_array = field->label == PROTOBUF_C_LABEL_REPEATED;
+        if (has_elements && is_array) {
             json_begin_array(text, field->name);
             splices_add(splices, text, bytes_make(elements->data, elements->len));
             json_end_array(text);
-        } else if (field->label == PROTOBUF_C_LABEL_REPEATED) {
+        } else if (has_elements) {
+            json_begin_encoded(text, field->name);
+            splices_add(splices, text, bytes_make(elements->data, elements->len));
+        } else if (is_array) {
             add_array(text, message, field, splices);
         } else {
             add_value(text, field->name, field, member_at(message, field->offset), splices);

@@ -183,11 +183,17 @@
     json_begin_value(text, name, "null");
 }
 
+/* Begins a value whose JSON the caller then adds to the text. */
+[[gnu::always_inline]] static inline void json_begin_encoded(struct text *text, const char *name)
+{
+    json_begin_value(text, name, "");
+}
+
 /* Adds JSON that is already encoded: one value, or without a name several members or elements. */
 [[gnu::always_inline]] static inline void json_write_encoded(struct text *text, const char *name,
                                                              struct bytes json)
 {
-    json_begin_value(text, name, "");
+    json_begin_encoded(text, name);
     text_add(text, json);
 }
 

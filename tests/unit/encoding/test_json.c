@@ -116,9 +116,9 @@ Test(json, judges_as_jansson_does)
         size_t count = 0;
         uint32_t pieces_count = 1 + (uint32_t)prng_below(&prng, 6);
         for (uint32_t i = 0; i < pieces_count; i++) {
-            const char *piece = pieces[prng_below(&prng, TL_COUNT_OF(pieces))];
-            memcpy(text + count, piece, strlen(piece));
-            count += strlen(piece);
+            struct bytes piece = bytes_of(pieces[prng_below(&prng, TL_COUNT_OF(pieces))]);
+            memcpy(text + count, piece.data, piece.count);
+            count += piece.count;
         }
         json_t *json = json_loadb(text, count, JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL, NULL);
         cr_assert_eq(json_is_valid(bytes_make(text, count)), json != NULL, "%.*s", (int)count,

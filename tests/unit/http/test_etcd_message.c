@@ -125,6 +125,17 @@ Test(etcd_message, spliced_elements_are_a_repeated_field)
     }
 }
 
+Test(etcd_message, a_spliced_element_of_a_singular_field_is_no_array)
+{
+    Etcd__KeyValue row = ETCD__KEY_VALUE__INIT;
+    row.key = field_of_bytes(bytes_of("a"));
+    struct text element = text_make(&pool, 16);
+    message_add_element(&element, ENCODING_JSON, 2, &row.base);
+    Etcd__PutResponse response = ETCD__PUT_RESPONSE__INIT;
+    message_set_elements(&pool, &response.base, 2, text_bytes(&element));
+    expect_json(&response.base, "{\"prev_kv\":{\"key\":\"YQ==\"}}");
+}
+
 Test(etcd_message, changed_and_truncated_messages_are_safe)
 {
     struct prng prng;
