@@ -6,12 +6,14 @@
 
 #include "client_internal.h"
 #include "trilith/base/base64.h"
+#include "trilith/client/client_results.h"
 
 /* The header of a decoded response, which is one allocation: this struct, an array of results, and
  * then the keys and values. The strings need no more space than they had in the JSON body. */
 struct trilith_decoded {
     enum { DECODED_PAGE, DECODED_TXN, DECODED_VERSIONS } kind;
     struct trilith_page page;
+    const uint64_t *sizes; /* client_page_value_bytes() of each item; NULL without a list */
     struct trilith_txn_result txn;
     struct trilith_versions_page versions;
 };
@@ -120,14 +122,20 @@ const struct trilith_page *trilith_scan_result(struct trilith_response *response
     struct decoder decoder = {.root = parse_body(response)};
     const json_t *array = json_object_get(decoder.root, "items");
     size_t count = json_array_size(array);
-    struct trilith_item *items = json_is_integer(json_object_get(decoder.root, "count"))
-                                     ? decoder_allocate(&decoder, response, count * sizeof *items)
-                                     : NULL;
+    struct trilith_item *items =
+        json_is_integer(json_object_get(decoder.root, "count"))
+            ? decoder_allocate(&decoder, response, count * (sizeof *items + sizeof(uint64_t)))
+            : NULL;
 
     if (items != NULL) {
+        uint64_t *sizes = (void *)(items + count);
         for (size_t i = 0; i < count; i++) {
-            decoder_read_item(&decoder, json_array_get(array, i), &items[i]);
+            const json_t *item = json_array_get(array, i);
+            decoder_read_item(&decoder, item, &items[i]);
+            sizes[i] =
+                json_object_get(item, "bytes") != NULL ? number_of(item, "bytes") : UINT64_MAX;
         }
+        decoder.block->sizes = json_is_array(array) ? sizes : NULL;
         decoder.block->kind = DECODED_PAGE;
         struct trilith_page *page = &decoder.block->page;
         *page = (struct trilith_page){
@@ -137,6 +145,16 @@ const struct trilith_page *trilith_scan_result(struct trilith_response *response
     }
 
     return decoder_finish(&decoder, response) ? &response->decoded->page : NULL;
+}
+
+bool client_page_has_items(const struct trilith_response *response)
+{
+    return response->decoded->sizes != NULL;
+}
+
+uint64_t client_page_value_bytes(const struct trilith_response *response, size_t index)
+{
+    return response->decoded->sizes[index];
 }
 
 static void decoder_read_result(struct decoder *decoder, const json_t *object,

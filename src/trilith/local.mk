@@ -1,11 +1,16 @@
 trilith_literal_sources = src/trilith/literal/literal.c src/trilith/literal/literal.h \
     src/trilith/literal/literal_internal.h src/trilith/literal/literal_number.c \
     src/trilith/literal/literal_codec.c src/trilith/literal/literal_string.c
-load_sources = src/trilith/load/leaders.c src/trilith/load/leaders.h src/trilith/load/load.c \
-    src/trilith/load/load.h src/trilith/load/protocol.h
-formats_sources = src/trilith/formats/dialect.c src/trilith/formats/dialect.h \
-    src/trilith/formats/env_file.c src/trilith/formats/env_file.h \
-    src/trilith/formats/json_wrapper.c src/trilith/formats/json_wrapper.h
+load_sources = src/trilith/load/credentials.c src/trilith/load/keys.c src/trilith/load/leaders.c \
+    src/trilith/load/leaders.h src/trilith/load/load.c src/trilith/load/load.h \
+    src/trilith/load/protocol.h src/trilith/load/requests.c src/trilith/load/results.c \
+    src/trilith/load/routing.c src/trilith/load/state.h
+import_input_sources = src/trilith/import/dialect.c src/trilith/import/dialect.h \
+    src/trilith/import/env_file.c src/trilith/import/env_file.h \
+    src/trilith/import/json_wrapper.c src/trilith/import/json_wrapper.h \
+    src/trilith/import/import_format.c src/trilith/import/import_format.h \
+    src/trilith/import/import_input.c src/trilith/import/import_input.h \
+    src/trilith/import/import_row.c src/trilith/import/import_row.h
 catalog_sources = src/trilith/catalog/catalog.c src/trilith/catalog/catalog.h src/trilith/catalog/file_name.c \
     src/trilith/catalog/file_name.h src/trilith/catalog/manifest.c src/trilith/catalog/manifest.h \
     src/trilith/catalog/plan.c src/trilith/catalog/plan.h src/trilith/catalog/recovery.c \
@@ -19,9 +24,10 @@ libcli_a_SOURCES += src/trilith/common/cli.h src/trilith/common/connect.c src/tr
     src/trilith/common/endpoints.h src/trilith/common/items.c src/trilith/common/node_config.c \
     src/trilith/common/node_config.h src/trilith/common/output.c src/trilith/common/output_file.c \
     src/trilith/common/output_file.h src/trilith/common/report.c src/trilith/common/report.h \
-    src/trilith/common/retry.c src/trilith/common/retry.h src/trilith/common/spelling.c \
-    src/trilith/common/spelling.h src/trilith/common/system.c src/trilith/common/timestamp.c \
-    src/trilith/common/timestamp.h src/trilith/common/token_table.c src/trilith/common/temporary.c \
+    src/trilith/common/retry.c src/trilith/common/retry.h src/trilith/common/cursor.c \
+    src/trilith/common/cursor.h src/trilith/common/records.c src/trilith/common/records.h \
+    src/trilith/common/system.c src/trilith/common/timestamp.c \
+    src/trilith/common/timestamp.h src/trilith/common/temporary.c \
     src/trilith/common/temporary.h src/trilith/common/init_process.c src/trilith/common/init_process.h
 libcli_a_SOURCES += src/trilith/keys/kv.c src/trilith/keys/lease.c src/trilith/keys/lock.c \
     src/trilith/keys/lock_guard.c src/trilith/keys/lock_guard.h src/trilith/keys/scan.c src/trilith/keys/txn.c \
@@ -31,6 +37,7 @@ libcli_a_SOURCES += src/trilith/cluster/can_stop.c src/trilith/cluster/cluster.c
     src/trilith/cluster/wait.h src/trilith/cluster/members.c src/trilith/cluster/read_only.c src/trilith/cluster/reshard.c \
     src/trilith/cluster/shards.c src/trilith/cluster/status.c src/trilith/cluster/status_security.c \
     src/trilith/cluster/summary.c src/trilith/cluster/survey.c
+libcli_a_SOURCES += src/trilith/cluster/token_table.c
 libcli_a_SOURCES += src/trilith/admin/bench.c src/trilith/admin/fault.c src/trilith/admin/init.c \
     src/trilith/admin/init.h src/trilith/admin/log.c src/trilith/admin/log_show.c src/trilith/admin/maintenance.c \
     src/trilith/admin/token.c
@@ -47,20 +54,22 @@ libcli_a_SOURCES += src/trilith/source/backup_output.c src/trilith/source/backup
     src/trilith/source/source_dir.c src/trilith/source/source_etcd.c src/trilith/source/source_file.c
 libcli_a_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h src/trilith/backup/backup_tokens.c \
     src/trilith/backup/inspect.c src/trilith/backup/recover.c src/trilith/backup/recover_probe.c \
-    src/trilith/backup/recover_probe.h src/trilith/backup/restore.c src/trilith/backup/verify.c
+    src/trilith/backup/recover_probe.h src/trilith/backup/restore.c src/trilith/backup/restore.h \
+    src/trilith/backup/restore_requests.c src/trilith/backup/restore_rows.c \
+    src/trilith/backup/restore_sources.c src/trilith/backup/restore_summary.c \
+    src/trilith/backup/verify.c
 libcli_a_SOURCES += src/trilith/archiver/follow.c src/trilith/archiver/log_source.c \
     src/trilith/archiver/log_source.h src/trilith/archiver/run.c src/trilith/archiver/schedule.c \
     src/trilith/archiver/timeline.c src/trilith/archiver/upload.c src/trilith/archiver/writer.c \
     src/trilith/archiver/writer.h
-libcli_a_SOURCES += $(formats_sources)
-libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/import.c src/trilith/export/export_backup.c \
+libcli_a_SOURCES += $(import_input_sources) src/trilith/import/import.c \
+    src/trilith/import/import_order.c src/trilith/import/import_order.h
+libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/export_backup.c \
     src/trilith/export/export_backup.h src/trilith/export/export_file.c src/trilith/export/export_file.h \
-    src/trilith/export/history.c src/trilith/export/history_reader.c src/trilith/export/history_reader.h \
-    src/trilith/export/import_input.c src/trilith/export/import_input.h src/trilith/export/import_row.c \
-    src/trilith/export/import_row.h src/trilith/export/import_format.c src/trilith/export/import_format.h
+    src/trilith/export/history.c src/trilith/export/history_reader.c src/trilith/export/history_reader.h
 libcli_a_SOURCES += src/trilith/export/export_etcd.c src/trilith/export/export_etcd.h \
     src/trilith/export/bolt_file.c src/trilith/export/bolt_file.h src/trilith/export/disk_sort.c \
-    src/trilith/export/disk_sort.h src/trilith/export/import_order.c src/trilith/export/import_order.h
+    src/trilith/export/disk_sort.h
 libcli_a_SOURCES += src/trilith/export/export_versions.c src/trilith/export/export_versions.h
 libcli_a_SOURCES += src/trilith/versions/changes.c src/trilith/versions/indexes.c src/trilith/versions/indexes.h \
     src/trilith/versions/keep.c src/trilith/versions/key_history.c src/trilith/versions/key_history.h \
@@ -71,8 +80,7 @@ libcli_a_SOURCES += src/trilith/sync/entries.c src/trilith/sync/entries.h src/tr
     src/trilith/sync/plan.h src/trilith/sync/preview.c src/trilith/sync/preview.h \
     src/trilith/sync/read_directory.c src/trilith/sync/read_file.c src/trilith/sync/rollback.c \
     src/trilith/sync/steps.c src/trilith/sync/steps.h src/trilith/sync/sync.c src/trilith/sync/sync.h
-libcli_a_SOURCES += src/trilith/keys/du.c src/trilith/keys/pages.c src/trilith/keys/pages.h \
-    src/trilith/keys/prefix.c src/trilith/keys/prefix.h
+libcli_a_SOURCES += src/trilith/keys/du.c src/trilith/keys/prefix.c src/trilith/keys/prefix.h
 libcli_a_SOURCES += src/trilith/deliver/exec.c src/trilith/deliver/generation.c \
     src/trilith/deliver/generation.h src/trilith/deliver/mirror.c src/trilith/deliver/mirror_dir.c \
     src/trilith/deliver/mirror_dir.h src/trilith/deliver/program.c src/trilith/deliver/program.h \
@@ -85,7 +93,8 @@ libcli_a_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
 
 bin_PROGRAMS += trilith
 trilith_SOURCES = src/trilith/command.c src/trilith/command.h src/trilith/command_sources.c \
-    src/trilith/help.c src/trilith/main.c src/trilith/option_table.h src/trilith/verb_table.c
+    src/trilith/help.c src/trilith/main.c src/trilith/option_table.h src/trilith/verb_table.c \
+    src/trilith/spelling.c src/trilith/spelling.h
 trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c src/trilith/shell/local_cluster.h \
     src/trilith/shell/shell.c src/trilith/shell/shell.h src/trilith/shell/shell_child.c \
     src/trilith/shell/shell_complete.c src/trilith/shell/shell_editor.c src/trilith/shell/shell_line.c \

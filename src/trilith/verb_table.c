@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "command.h"
-#include "common/spelling.h"
+#include "spelling.h"
 #include "source/source.h"
 
 #include "trilith/base/assert.h"

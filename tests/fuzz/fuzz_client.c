@@ -9,17 +9,17 @@
 #include <jansson.h>
 
 #include "src/client/client_internal.h"
-#include "src/trilith/export/import_input.h"
+#include "src/trilith/import/import_input.h"
 #include "src/trilith/literal/literal.h"
 
 /* Checks that the transaction that imports a row stays within its estimated size, and that its put
  * operation has the row's key, value, content type and TTL. */
 static void expect_same_row(const struct import_row *row)
 {
-    struct strbuf body = {};
-    import_row_make_txn(row, 1, &body);
-    TL_ASSERT(body.count <= row->json_bytes);
-    json_t *txn = json_loadb((const char *)body.data, body.count, JSON_ALLOW_NUL, NULL);
+    char *body = import_row_make_txn(row, 1, false);
+    TL_ASSERT(strlen(body) <= row->json_bytes);
+    json_t *txn = json_loads(body, JSON_ALLOW_NUL, NULL);
+    free(body);
     json_t *put = json_array_get(json_object_get(txn, "then"), 0);
     TL_ASSERT(json_object_del(put, "op") == 0);
     struct import_row copy;
@@ -35,7 +35,6 @@ static void expect_same_row(const struct import_row *row)
     if (import_row_fits_kvs(row)) import_row_make_form(row, &body);
     import_row_clear(&copy);
     json_decref(txn);
-    strbuf_clear(&body);
 }
 
 /* Reads an import file to its end. Every refused row and every failure must have a reason. */

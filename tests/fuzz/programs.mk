@@ -71,8 +71,7 @@ fuzz.build/fuzz_backup: $(call fuzz_objects,$(libwire_a_SOURCES) src/backup/back
     src/backup/journal.c src/backup/cut.c \
     src/store/table/key_ranges.c src/store/table/table_sums.c)
 fuzz.build/fuzz_client: $(call fuzz_objects,$(trilith_literal_sources) src/trilith/common/report.c \
-    $(addprefix src/trilith/,common/items.c common/output.c export/import_input.c export/import_row.c) \
-    src/trilith/export/import_format.c $(formats_sources) \
+    $(addprefix src/trilith/,common/items.c common/output.c) $(import_input_sources) \
     $(libencoding_a_SOURCES) \
     $(libtrilith_a_SOURCES))
 fuzz.build/fuzz_connection: $(call fuzz_objects,$(server_sources) tests/fuzz/guarded_parser.c) $(h2o_objects)

@@ -257,7 +257,8 @@ tests_unit_test_etcd_message_LDADD = $(tests_unit_test_http_LDADD)
 check_PROGRAMS += tests/unit/test_client
 tests_unit_test_client_SOURCES = tests/lib/net_names.c tests/unit/client/test_client.c \
     tests/unit/client/scene.c tests/unit/client/scene.h tests/unit/client/test_cases.c \
-    tests/unit/client/test_credentials.c tests/unit/client/test_routes.c tests/lib/net_names.h
+    tests/unit/client/test_credentials.c tests/unit/client/test_routes.c \
+    tests/unit/client/test_txn_builder.c tests/lib/net_names.h
 tests_unit_test_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) -I$(top_srcdir)/src/client \
     $(CURL_CFLAGS) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
 tests_unit_test_client_LDADD = libtrilith.a libwire.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
@@ -304,18 +305,16 @@ tests_unit_test_restore_intents_LDADD = libbackup.a libkv.a $(STORE_LIBS) \
     $(XXHASH_LIBS) $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_command_words
 tests_unit_test_command_words_SOURCES = src/client/client_endpoint.c src/trilith/common/endpoints.c \
-    src/trilith/common/endpoints.h src/trilith/common/spelling.c src/trilith/common/spelling.h \
+    src/trilith/common/endpoints.h src/trilith/spelling.c src/trilith/spelling.h \
     src/trilith/common/timestamp.c src/trilith/common/timestamp.h tests/unit/trilith/test_endpoints.c \
     tests/unit/trilith/test_spelling.c tests/unit/trilith/test_timestamp.c
 tests_unit_test_command_words_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
 tests_unit_test_command_words_LDADD = libbase.a $(UNIT_LIBS)
 check_PROGRAMS += tests/unit/test_import_row
-tests_unit_test_import_row_SOURCES = src/trilith/export/import_row.c src/trilith/common/items.c \
-    src/trilith/common/report.c \
+tests_unit_test_import_row_SOURCES = $(import_input_sources) src/trilith/common/items.c \
+    src/trilith/common/records.c src/trilith/common/report.c tests/unit/trilith/test_records.c \
     src/trilith/common/output.c tests/unit/trilith/test_import_row.c src/trilith/common/cli.h \
-    src/trilith/export/import_row.h src/trilith/export/import_input.c src/trilith/export/import_input.h \
-    src/trilith/export/import_format.c src/trilith/export/import_format.h \
-    $(formats_sources) tests/unit/trilith/test_import_input.c
+    tests/unit/trilith/test_import_input.c
 tests_unit_test_import_row_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS) \
     $(CRITERION_CFLAGS)
 tests_unit_test_import_row_LDADD = libtrilith.a libencoding.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \

@@ -6,6 +6,7 @@
 #include <string.h>
 #include <sys/random.h>
 
+#include "../common/report.h"
 #include "../cluster/cluster.h"
 #include "../load/load.h"
 #include "trilith/base/assert.h"
@@ -34,7 +35,7 @@ static void catch_signals(void)
 static bool report_denial(const struct load_result *result)
 {
     if (result->denial[0] == '\0') return false;
-    (void)fprintf(stderr, "trilith: bench: %s\n", result->denial);
+    (void)report_error("%s", result->denial);
     return true;
 }
 
@@ -74,15 +75,14 @@ static int measure(const struct cli *cli, const struct load_settings *load)
 {
     uint64_t written_count = ask_each_key(load, LOAD_PUT);
     if (written_count < load->keys_count) {
-        (void)fprintf(stderr, "trilith: bench: %s after %" PRIu64 " of %u keys were written\n",
-                      is_stopped != 0 ? "stopped" : "requests failed", written_count,
-                      load->keys_count);
-        return TRILITH_ERROR;
+        return report_exit(TRILITH_ERROR, "%s after %" PRIu64 " of %u keys were written",
+                           is_stopped != 0 ? "stopped" : "requests failed", written_count,
+                           load->keys_count);
     }
     struct load_result result;
     bool is_complete = load_run(load, &result);
     if (!is_complete && !report_denial(&result)) {
-        (void)fprintf(stderr, "trilith: bench: the nodes no longer respond\n");
+        (void)report_error("the nodes no longer respond");
     }
     print_result(cli, &result);
     return is_complete && result.ok_count > 0 ? TRILITH_OK : TRILITH_ERROR;
@@ -133,9 +133,8 @@ int cli_bench(struct cli *cli)
 
     uint64_t deleted_count = ask_each_key(&load, LOAD_DELETE);
     if (deleted_count < load.keys_count) {
-        (void)fprintf(stderr, "trilith: bench: %" PRIu64 " keys below %s could not be deleted\n",
-                      load.keys_count - deleted_count, prefix);
-        return TRILITH_ERROR;
+        return report_exit(TRILITH_ERROR, "%" PRIu64 " keys below %s could not be deleted",
+                           load.keys_count - deleted_count, prefix);
     }
     return code;
 }

@@ -16,8 +16,7 @@
 
 static bool fail(const char *path, const char *reason)
 {
-    (void)fprintf(stderr, "trilith: init: %s: %s\n", utf8_masked_of(path).text, reason);
-    return false;
+    return report_error("%s: %s", utf8_masked_of(path).text, reason);
 }
 
 static bool make_path(const char *dir, const char *name, char out_path[PATH_MAX])

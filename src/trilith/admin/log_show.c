@@ -5,8 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "../common/cli.h"
-#include "trilith/base/strbuf.h"
+#include "../common/records.h"
 
 #define ENTRIES_DEFAULT 20u
 #define PAGE_ENTRIES 200u      /* the entries per page of table output; they fit into one table */
@@ -21,9 +20,10 @@ static void add_key(struct strbuf *text, const json_t *key)
     if (count > 0) strbuf_add(text, bytes_make(json_string_value(key), count));
 }
 
-/* Adds the key or the range of an operation, and its lease or TTL. */
-static void add_subject(struct strbuf *text, const json_t *operation)
+/* Shows the key or the range of an operation, and its lease or TTL. */
+static void show_subject(struct strbuf *text, const json_t *block, const char *member)
 {
+    const json_t *operation = json_object_get(block, member);
     add_key(text, json_object_get(operation, "key"));
     if (json_object_get(operation, "start") != NULL) {
         add_key(text, json_object_get(operation, "start"));
@@ -41,41 +41,35 @@ static void add_subject(struct strbuf *text, const json_t *operation)
     if (text->count == 0) strbuf_add_byte(text, '-');
 }
 
-static void add_block(struct cli_table *table, const json_t *block)
+static void show_operation(struct strbuf *cell, const json_t *block, const char *member)
 {
-    uint32_t row = table->rows_count;
-    const json_t *operation = json_object_get(block, "operation");
-    cli_table_set(table, row, 0, "%llu", cli_json_number(block, "index"));
-    cli_table_set(table, row, 1, "%llu", cli_json_number(block, "term"));
-    cli_table_set(table, row, 2, "%s", cli_json_text(block, "type"));
-    cli_table_set(table, row, 3, "%s", cli_json_text(block, "time"));
-    const char *op = cli_json_text(operation, "op");
-    cli_table_set_bytes(table, row, 4, op, strlen(op));
-    struct strbuf subject = {};
-    add_subject(&subject, operation);
-    cli_table_set_bytes(table, row, 5, subject.data, subject.count);
-    strbuf_clear(&subject);
-    const char *author = cli_json_text(operation, "author");
-    cli_table_set_bytes(table, row, 6, author, strlen(author));
-    cli_table_set(table, row, 7, "%.*s", HASH_SHOWN, cli_json_text(block, "hash"));
-    cli_table_set(table, row, 8, "%.*s", HASH_SHOWN, cli_json_text(block, "previous_hash"));
-    cli_table_set(table, row, 9, "%s", cli_json_text(block, "status"));
+    strbuf_add(cell, bytes_of(cli_json_text(json_object_get(block, "operation"), member)));
+}
+
+static void show_hash(struct strbuf *cell, const json_t *block, const char *member)
+{
+    strbuf_printf(cell, "%.*s", HASH_SHOWN, cli_json_text(block, member));
 }
 
 /* Prints one page as its own table, so that any number of entries can be shown. */
 static void print_page(const json_t *page)
 {
-    static const char *const heads[] = {"INDEX", "TERM",   "TYPE", "TIME",     "OP",
-                                        "KEY",   "AUTHOR", "HASH", "PREVIOUS", "STATUS"};
-    static struct cli_table table;
-    cli_table_begin(&table, heads, sizeof heads / sizeof heads[0]);
-    size_t i;
-    json_t *block;
-    json_array_foreach(json_object_get(page, "blocks"), i, block)
-    {
-        add_block(&table, block);
-    }
-    cli_table_print(&table);
+    static const struct column columns[] = {{"INDEX", .member = "index"},
+                                            {"TERM", .member = "term"},
+                                            {"TYPE", .member = "type"},
+                                            {"TIME", .member = "time"},
+                                            {"OP", "op", .show = show_operation},
+                                            {"KEY", "operation", .show = show_subject},
+                                            {"AUTHOR", "author", .show = show_operation},
+                                            {"HASH", "hash", .show = show_hash},
+                                            {"PREVIOUS", "previous_hash", .show = show_hash},
+                                            {"STATUS", .member = "status"},
+                                            {}};
+    struct records records = records_begin(CLI_FORMAT_TABLE, columns);
+    const json_t *blocks = json_object_get(page, "blocks");
+    for (size_t i = 0; i < json_array_size(blocks); i++)
+        (void)records_add(&records, json_incref(json_array_get(blocks, i)));
+    (void)records_end(&records, TRILITH_OK);
 }
 
 static uint64_t entries_wanted(const struct cli *cli)

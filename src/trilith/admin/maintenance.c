@@ -9,6 +9,8 @@
 #include <string.h>
 
 #include "../cluster/cluster.h"
+#include "../common/records.h"
+#include "../common/report.h"
 #include "../common/retry.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/clock.h"
@@ -30,25 +32,24 @@ int cli_upgrade(struct cli *cli)
     int code = cli_check_endpoints(cli, verb);
     if (code != TRILITH_OK) return code;
 
-    struct trilith_response response;
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
     enum trilith_status status;
-    json_t *root = cli_post_json(cli->client, "/v1/cluster/upgrade", "{}", &response, &status);
-    if (root == NULL) {
-        code = cli_report(&response, response.http_status == 409 ? TRILITH_ERROR : status, verb);
-    } else if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json(root);
-    } else if (json_is_true(json_object_get(root, "changed"))) {
-        (void)printf("The upgrade is finished: the cluster uses formats %llu. Older versions can "
-                     "no longer be started.\n",
-                     cli_json_number(root, "format_version"));
-    } else {
-        (void)printf("The cluster already uses formats %llu.\n",
-                     cli_json_number(root, "format_version"));
-    }
+    [[gnu::cleanup(json_decrefp)]] json_t *root =
+        cli_post_json(cli->client, "/v1/cluster/upgrade", "{}", &response, &status);
+    if (root == NULL)
+        return cli_report(&response, response.http_status == 409 ? TRILITH_ERROR : status, verb);
 
-    json_decref(root);
-    trilith_response_clear(&response);
-    return code;
+    unsigned long long version = cli_json_number(root, "format_version");
+    if (json_is_true(json_object_get(root, "changed"))) {
+        records_print_document(cli->format, root,
+                               "The upgrade is finished: the cluster uses formats %llu. Older "
+                               "versions can no longer be started.",
+                               version);
+    } else {
+        records_print_document(cli->format, root, "The cluster already uses formats %llu.",
+                               version);
+    }
+    return TRILITH_OK;
 }
 
 /* ---- a job that runs in one member ---- */
@@ -151,8 +152,7 @@ static int find_members(struct cli *cli, const char *verb, struct cli_survey *ou
     int code = cli_survey_begin(cli, verb, out_survey);
     if (code == TRILITH_OK) code = cli_survey_check(cli, verb, out_survey);
     if (code != TRILITH_OK || out_survey->members_count > 0) return code;
-    (void)fprintf(stderr, "trilith: %s: there is no cluster yet\n", verb);
-    return TRILITH_UNAVAILABLE;
+    return report_exit(TRILITH_UNAVAILABLE, "there is no cluster yet");
 }
 
 /* ---- scrub ---- */
@@ -393,15 +393,14 @@ static int defrag_members(const struct cli *cli, const struct cli_survey *survey
 
     int code = defrag.has_failure ? TRILITH_ERROR : TRILITH_OK;
     if (cli->options->group >= 0 && json_array_size(defrag.results) == 0) {
-        (void)fprintf(stderr, "trilith: defrag: no node has a replica of group %lld\n",
-                      (long long)cli->options->group);
+        (void)report_error("no node has a replica of group %lld", (long long)cli->options->group);
         code = TRILITH_NOT_FOUND;
     } else if (cli->format == CLI_FORMAT_JSON) {
         cli_print_json(defrag.results);
     }
     if (defrag.is_stopped) {
-        (void)fprintf(stderr, "trilith: defrag: stopped, because the last replica may be out of "
-                              "service; check `trilith status` and repeat the command\n");
+        (void)report_error("stopped, because the last replica may be out of service; check "
+                           "`trilith status` and repeat the command");
     }
 
     json_decref(defrag.results);
@@ -411,8 +410,7 @@ static int defrag_members(const struct cli *cli, const struct cli_survey *survey
 int cli_defrag(struct cli *cli)
 {
     if (cli->options->group == 0) {
-        (void)fprintf(stderr, "trilith: defrag: group 0 has no keys; data groups begin at 1\n");
-        return TRILITH_USAGE;
+        return report_exit(TRILITH_USAGE, "group 0 has no keys; data groups begin at 1");
     }
     struct cli_survey survey;
     int code = find_members(cli, "defrag", &survey);

@@ -6,6 +6,8 @@
 #include <string.h>
 
 #include "../cluster/cluster.h"
+#include "../common/records.h"
+#include "../common/report.h"
 #include "trilith/wire/token.h"
 #include "trilith/base/strbuf.h"
 #include "trilith/base/utf8.h"
@@ -25,30 +27,18 @@ bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix
     return true;
 }
 
-/* Returns the document of a response, and clears the response. After an error it returns NULL. */
-static json_t *parse_response(struct trilith_response *response, enum trilith_status status,
-                              const char *verb, int *out_code)
-{
-    json_t *root = cli_parse_or_report(response, status, verb, out_code);
-    trilith_response_clear(response);
-    return root;
-}
-
 /* Returns whether some members have not confirmed the change, and prints them. */
-static bool report_lagging(const json_t *root, const char *verb, const char *effect)
+static bool report_lagging(const json_t *root, const char *effect)
 {
     const json_t *lagging = json_object_get(root, "lagging");
     if (json_array_size(lagging) == 0) return false;
-    (void)fprintf(stderr,
-                  "trilith: %s: these members are lagging, and may %s until they catch up:", verb,
-                  effect);
-    size_t i;
-    json_t *address;
-    json_array_foreach(lagging, i, address)
-    {
-        (void)fprintf(stderr, " %s", json_is_string(address) ? json_string_value(address) : "-");
+    [[gnu::cleanup(strbuf_clear)]] struct strbuf list = {};
+    for (size_t i = 0; i < json_array_size(lagging); i++) {
+        const char *address = json_string_value(json_array_get(lagging, i));
+        strbuf_printf(&list, " %s", address != NULL ? address : "-");
     }
-    (void)fprintf(stderr, "\n");
+    report_note("these members are lagging, and may %s until they catch up:%s", effect,
+                (const char *)list.data);
     return true;
 }
 
@@ -62,18 +52,9 @@ static void make_path(const char *collection, const char *name, const char *suff
     strbuf_clear(&escaped);
 }
 
-/* Sends a request without a body that must not be repeated. */
-static json_t *send_once(const struct cli *cli, const char *verb, const char *method,
-                         const char *path, int *out_code)
-{
-    struct trilith_response response;
-    enum trilith_status status =
-        trilith_request_once(cli->client, method, path, NULL, 0, NULL, &response);
-    return parse_response(&response, status, verb, out_code);
-}
-
-/* Sends a POST that must not be repeated. */
-static json_t *post_once(const struct cli *cli, const char *verb, const char *path,
+/* Sends a request that must not be repeated. `body` may be NULL. Returns the document of the
+ * response, or NULL after it has reported an error. */
+static json_t *send_once(const struct cli *cli, const char *method, const char *path,
                          const char *body, int *out_code)
 {
     const struct cli_rights *rights = &cli->options->token.rights;
@@ -81,10 +62,11 @@ static json_t *post_once(const struct cli *cli, const char *verb, const char *pa
         cli_json_headers[0],
         {rights->reads_all || rights->writes_all ? "Trilith-All-Keys" : NULL, "true"},
         {NULL, NULL}};
-    struct trilith_response response;
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
     enum trilith_status status =
-        trilith_request_once(cli->client, "POST", path, body, strlen(body), headers, &response);
-    return parse_response(&response, status, verb, out_code);
+        trilith_request_once(cli->client, method, path, body, body != NULL ? strlen(body) : 0,
+                             body != NULL ? headers : NULL, &response);
+    return cli_parse_or_report(&response, status, report_verb(), out_code);
 }
 
 /* ---- add ---- */
@@ -120,38 +102,30 @@ static char *describe_token(const struct cli *cli, const char *name)
 static int add(const struct cli *cli, const char *name)
 {
     char *body = describe_token(cli, name);
-    if (body == NULL) {
-        (void)fprintf(stderr, "trilith: token add: a prefix must be text in UTF-8\n");
-        return TRILITH_USAGE;
-    }
+    if (body == NULL) return report_exit(TRILITH_USAGE, "a prefix must be text in UTF-8");
 
     int code;
-    json_t *root = post_once(cli, "token add", PATH, body, &code);
+    [[gnu::cleanup(json_decrefp)]] json_t *root = send_once(cli, "POST", PATH, body, &code);
     free(body);
     if (code == TRILITH_UNKNOWN) {
-        (void)fprintf(stderr,
-                      "trilith: token add: if `trilith token list` shows %s, remove it and add it "
-                      "again, because the text of a token is shown only once\n",
-                      name);
+        report_note("if `trilith token list` shows %s, remove it and add it again, because the "
+                    "text of a token is shown only once",
+                    name);
     }
     if (root == NULL) return code;
 
-    if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json(root);
-    } else if (cli->options->token.rights.is_any_certificate) {
-        (void)fprintf(stderr,
-                      "Added %s, for all verified client certificates that have no token of their "
-                      "own and no blocked name.\n",
-                      name);
-    } else if (!cli->options->token.rights.is_certificate) {
-        (void)puts(cli_json_text(root, "token"));
+    const struct cli_rights *rights = &cli->options->token.rights;
+    if (cli->format == CLI_FORMAT_JSON || !(rights->is_certificate || rights->is_any_certificate)) {
+        records_print_document(cli->format, root, "%s", cli_json_text(root, "token"));
     } else {
-        (void)fprintf(stderr, "Added %s, for client certificates with this common name.\n", name);
+        (void)fprintf(stderr, "Added %s, for %s.\n", name,
+                      rights->is_any_certificate ? "all verified client certificates that have no "
+                                                   "token of their own and no blocked name"
+                                                 : "client certificates with this common name");
     }
 
     /* The exit code stays 0, so that a script keeps the only copy of the token's text. */
-    (void)report_lagging(root, "token add", "refuse the token");
-    json_decref(root);
+    (void)report_lagging(root, "refuse the token");
     return TRILITH_OK;
 }
 
@@ -169,22 +143,14 @@ static int rotate(const struct cli *cli, const char *name)
                    (long long)cli->options->token.overlap_s, expiry);
 
     int code;
-    json_t *root = post_once(cli, "token rotate", path, body, &code);
-    if (code == TRILITH_UNKNOWN) {
-        (void)fprintf(stderr, "trilith: token rotate: the overlap may have begun, and the new text "
-                              "is lost; repeat the command\n");
-    }
+    [[gnu::cleanup(json_decrefp)]] json_t *root = send_once(cli, "POST", path, body, &code);
+    if (code == TRILITH_UNKNOWN)
+        report_note("the overlap may have begun, and the new text is lost; repeat the command");
     if (root == NULL) return code;
 
-    if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json(root);
-    } else {
-        (void)puts(cli_json_text(root, "token"));
-    }
-
+    records_print_document(cli->format, root, "%s", cli_json_text(root, "token"));
     /* The exit code stays 0, so that a script keeps the only copy of the new text. */
-    (void)report_lagging(root, "token rotate", "accept only the old text");
-    json_decref(root);
+    (void)report_lagging(root, "accept only the old text");
     return TRILITH_OK;
 }
 
@@ -195,42 +161,37 @@ static int remove_token(const struct cli *cli, const char *name)
     char path[PATH_BYTES];
     make_path(PATH, name, "", path);
     int code;
-    json_t *root = send_once(cli, "token remove", "DELETE", path, &code);
+    [[gnu::cleanup(json_decrefp)]] json_t *root = send_once(cli, "DELETE", path, NULL, &code);
     if (code == TRILITH_UNKNOWN) {
-        (void)fprintf(stderr, "trilith: token remove: the token may still be valid; repeat the "
-                              "command until it exits with 0 or with 3 (not found)\n");
+        report_note("the token may still be valid; repeat the command until it exits with 0 or "
+                    "with 3 (not found)");
     }
     if (root == NULL) return code;
 
-    if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json(root);
-    } else if (strcmp(name, TOKEN_ROOT_NAME) == 0) {
-        (void)puts("Removed the password and the certificate of root. Its text ends only with the "
-                   "secret.");
+    if (strcmp(name, TOKEN_ROOT_NAME) == 0) {
+        records_print_document(cli->format, root,
+                               "Removed the password and the certificate of root. Its text ends "
+                               "only with the secret.");
     } else {
-        (void)printf("Removed %s.\n", utf8_masked_of(name).text);
+        records_print_document(cli->format, root, "Removed %s.", utf8_masked_of(name).text);
     }
-    if (report_lagging(root, "token remove", "accept the token")) code = TRILITH_UNAVAILABLE;
-    json_decref(root);
-    return code;
+    return report_lagging(root, "accept the token") ? TRILITH_UNAVAILABLE : TRILITH_OK;
 }
 
 /* Removes the expired tokens. Lagging members do not matter, because they refuse these too. */
 static int remove_expired(const struct cli *cli)
 {
     int code;
-    json_t *root = send_once(cli, "token remove", "DELETE", PATH "?expired=1", &code);
+    [[gnu::cleanup(json_decrefp)]] json_t *root =
+        send_once(cli, "DELETE", PATH "?expired=1", NULL, &code);
     if (root == NULL) return code;
 
     const json_t *removed = json_object_get(root, "removed");
-    if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json(root);
-    } else if (json_array_size(removed) == 0) {
-        (void)puts("No token has expired.");
+    if (cli->format == CLI_FORMAT_JSON || json_array_size(removed) == 0) {
+        records_print_document(cli->format, root, "No token has expired.");
     } else {
         cli_print_names("Removed:", removed);
     }
-    json_decref(root);
     return TRILITH_OK;
 }
 
@@ -238,20 +199,16 @@ static int remove_expired(const struct cli *cli)
 
 static int set_blocked(const struct cli *cli, const char *name, bool is_blocked)
 {
-    const char *verb = is_blocked ? "token block" : "token unblock";
     char path[PATH_BYTES];
     make_path(BLOCKED_PATH, name, "", path);
     int code;
-    json_t *root = send_once(cli, verb, is_blocked ? "PUT" : "DELETE", path, &code);
+    [[gnu::cleanup(json_decrefp)]] json_t *root =
+        send_once(cli, is_blocked ? "PUT" : "DELETE", path, NULL, &code);
     if (root == NULL) return code;
 
-    if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json(root);
-    } else {
-        (void)printf("%s %s.\n", is_blocked ? "Blocked" : "Unblocked", utf8_masked_of(name).text);
-    }
-    bool lags = report_lagging(root, verb, is_blocked ? "accept the name" : "refuse the name");
-    json_decref(root);
+    records_print_document(cli->format, root, "%s %s.", is_blocked ? "Blocked" : "Unblocked",
+                           utf8_masked_of(name).text);
+    bool lags = report_lagging(root, is_blocked ? "accept the name" : "refuse the name");
     return lags && is_blocked ? TRILITH_UNAVAILABLE : TRILITH_OK;
 }
 
@@ -259,18 +216,12 @@ static int set_blocked(const struct cli *cli, const char *name, bool is_blocked)
 
 static int list(const struct cli *cli)
 {
-    struct trilith_response response;
-    enum trilith_status status =
-        trilith_request(cli->client, "GET", PATH, NULL, 0, NULL, false, &response);
-    int code;
-    json_t *root = parse_response(&response, status, "token list", &code);
-    if (root == NULL) return code;
-    if (cli->format != CLI_FORMAT_JSON) {
-        cli_print_tokens(root);
-    } else {
-        cli_print_json(root);
-    }
-    json_decref(root);
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
+    enum trilith_status status;
+    [[gnu::cleanup(json_decrefp)]] json_t *root =
+        cli_get_json(cli->client, PATH, &response, &status);
+    if (root == NULL) return cli_report(&response, status, report_verb());
+    (cli->format == CLI_FORMAT_JSON ? cli_print_json : cli_print_tokens)(root);
     return TRILITH_OK;
 }
 
@@ -279,13 +230,12 @@ static int list(const struct cli *cli)
 int cli_token(struct cli *cli)
 {
     const char *action = cli->args[0];
+    report_add_action(action);
     if (strcmp(action, "list") == 0) return list(cli);
     const char *name = cli->args[1];
     /* The message does not quote the argument, which may be a token instead of its name. */
-    if (!cli->options->token.selects_expired && !token_name_is_valid(bytes_of(name))) {
-        (void)fprintf(stderr, "trilith: token %s: a name must have " TOKEN_NAME_RULE "\n", action);
-        return TRILITH_USAGE;
-    }
+    if (!cli->options->token.selects_expired && !token_name_is_valid(bytes_of(name)))
+        return report_exit(TRILITH_USAGE, "a name must have " TOKEN_NAME_RULE);
     if (cli_check_endpoints(cli, "token") != TRILITH_OK) return TRILITH_ERROR;
 
     if (cli->options->token.selects_expired) return remove_expired(cli);

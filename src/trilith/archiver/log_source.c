@@ -7,6 +7,7 @@
 #include <inttypes.h>
 #include <jansson.h>
 
+#include "../common/report.h"
 #include "trilith/base/alloc.h"
 
 #define PAGE_BYTES_MAX (SEGMENT_BYTES_MAX - SEGMENT_ENTRIES_BYTES - 4096u)
@@ -58,8 +59,7 @@ bool log_source_survey(struct log_source *source)
     if (survey->members_count == 0 ||
         !backup_parse_hex(bytes_of(source->cli->identity.cluster_id), source->cluster_id.bytes,
                           sizeof source->cluster_id.bytes)) {
-        (void)fputs("trilith: archive: the nodes have not formed a cluster yet\n", stderr);
-        return false;
+        return report_error("the nodes have not formed a cluster yet");
     }
     if (source->groups_count == 0)
         source->groups_count = cli_is_sharded(survey->cluster) ? BACKUP_GROUPS_MAX : 2;

@@ -3,6 +3,7 @@
 #include <jansson.h>
 #include <stdlib.h>
 
+#include "../common/report.h"
 #include "writer.h"
 #include "trilith/wire/schedule.h"
 
@@ -59,8 +60,7 @@ int cli_schedule(struct cli *cli)
     const char *mistake = describe_request(body, cli);
     if (mistake != NULL) {
         json_decref(body);
-        (void)fprintf(stderr, "trilith: archive: %s\n", mistake);
-        return TRILITH_USAGE;
+        return report_exit(TRILITH_USAGE, "%s", mistake);
     }
 
     struct trilith_response response;

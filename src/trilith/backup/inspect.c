@@ -15,6 +15,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include "../common/report.h"
 #include "backup.h"
 #include "trilith/base/alloc.h"
 #include "trilith/backup/replay.h"
@@ -651,7 +652,7 @@ int cli_inspect(struct cli *cli)
         err = data_dir_open_to_read(cli->args[0], &ignored, &inspect->dir, &fault);
     }
     if (err != TL_OK) {
-        (void)fprintf(stderr, "trilith: inspect: %s: %s\n", fault.file, fault.reason);
+        (void)report_error("%s: %s", fault.file, fault.reason);
         bool is_foreign = err == TL_ERR_IN_USE || err == TL_ERR_FOREIGN ||
                           err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT ||
                           err == TL_ERR_OLDER_FORMAT;

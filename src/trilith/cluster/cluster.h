@@ -110,6 +110,13 @@ void cli_find_read_only(struct cli_survey *survey);
 /* Prints a sentence if that field is not null. */
 void cli_print_read_only(const struct json_t *cluster);
 
+/* ---- token_table.c ---- */
+
+/* Prints the tokens, roles and blocked names of a document like that of GET /v1/tokens. */
+void cli_print_tokens(const struct json_t *root);
+/* Prints a line with the heading and the strings of a JSON array, unless the array is empty. */
+void cli_print_names(const char *heading, const struct json_t *names);
+
 /* ---- summary.c ---- */
 
 /* Returns whether the cluster has too many members for a row each. */

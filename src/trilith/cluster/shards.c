@@ -5,9 +5,11 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "../common/records.h"
+#include "../common/report.h"
 #include "cluster.h"
 
-enum column { SHARD, NODE, ROLE, LIVE, LEADS, TABLETS, KEYS, BYTES, CAN_LOSE, COLUMNS_COUNT };
+enum { SHARD, NODE, ROLE, LIVE, LEADS, TABLETS, KEYS, BYTES, CAN_LOSE, COLUMNS_COUNT };
 
 /* Fills the columns that concern the whole shard. They go into the row of its first node. */
 static void add_shard(struct cli_table *table, uint32_t row, const json_t *shard)
@@ -196,55 +198,32 @@ static void print_table(const struct cli *cli, const json_t *cluster)
 
 /* ---- tablets ---- */
 
-static void print_tablets(const json_t *tablets)
-{
-    static const char *const heads[] = {"TABLET", "SHARD",   "LEADER",  "KEYS",
-                                        "BYTES",  "READS/S", "WRITES/S"};
-    static const char *const fields[] = {"tablet", "shard",       "leader",      "keys",
-                                         "bytes",  "reads_per_s", "writes_per_s"};
-    static struct cli_table table;
-    const uint32_t columns_count = sizeof heads / sizeof heads[0];
-    cli_table_begin(&table, heads, columns_count);
-
-    size_t i;
-    json_t *tablet;
-    json_array_foreach(tablets, i, tablet)
-    {
-        uint32_t row = table.rows_count;
-        for (uint32_t column = 0; column < columns_count; column++) {
-            const json_t *value = json_object_get(tablet, fields[column]);
-            if (json_is_integer(value)) {
-                cli_table_set(&table, row, column, "%llu", cli_json_number(tablet, fields[column]));
-            } else {
-                cli_table_set(&table, row, column, "%s",
-                              json_is_string(value) ? json_string_value(value) : "?");
-            }
-        }
-    }
-    cli_table_print(&table);
-}
-
 static int show_tablets(struct cli *cli)
 {
+    static const struct column columns[] = {
+        {"TABLET", "tablet", .absent = "?"},         {"SHARD", "shard", .absent = "?"},
+        {"LEADER", "leader", .absent = "?"},         {"KEYS", "keys", .absent = "?"},
+        {"BYTES", "bytes", .absent = "?"},           {"READS/S", "reads_per_s", .absent = "?"},
+        {"WRITES/S", "writes_per_s", .absent = "?"}, {}};
     if (cli_check_endpoints(cli, "shards") != TRILITH_OK) return TRILITH_ERROR;
 
-    struct trilith_response response;
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
     enum trilith_status status;
-    json_t *root = cli_get_json(cli->client, "/v1/tablets", &response, &status);
-    int code = root != NULL ? TRILITH_OK : cli_report(&response, status, "shards");
-    trilith_response_clear(&response);
+    [[gnu::cleanup(json_decrefp)]] json_t *root =
+        cli_get_json(cli->client, "/v1/tablets", &response, &status);
+    if (root == NULL) return cli_report(&response, status, "shards");
 
     const json_t *tablets = json_object_get(root, "tablets");
-    if (root != NULL && json_array_size(tablets) == 0) {
-        (void)fprintf(stderr, "trilith: shards: the node is not in a cluster with shards\n");
-        code = TRILITH_ERROR;
-    } else if (root != NULL && cli->format != CLI_FORMAT_JSON) {
-        print_tablets(tablets);
-    } else if (root != NULL) {
+    if (json_array_size(tablets) == 0)
+        return report_exit(TRILITH_ERROR, "the node is not in a cluster with shards");
+    if (cli->format == CLI_FORMAT_JSON) {
         cli_print_json(tablets);
+        return TRILITH_OK;
     }
-    json_decref(root);
-    return code;
+    struct records records = records_begin(CLI_FORMAT_TABLE, columns);
+    for (size_t i = 0; i < json_array_size(tablets); i++)
+        (void)records_add(&records, json_incref(json_array_get(tablets, i)));
+    return records_end(&records, TRILITH_OK);
 }
 
 int cli_shards(struct cli *cli)
@@ -255,8 +234,7 @@ int cli_shards(struct cli *cli)
     const json_t *cluster = code == TRILITH_OK ? survey.cluster : NULL;
     const json_t *shards = json_object_get(cluster, "shards");
     if (cluster != NULL && shards == NULL) {
-        (void)fprintf(stderr, "trilith: shards: the response has no list of shards\n");
-        code = TRILITH_ERROR;
+        code = report_exit(TRILITH_ERROR, "the response has no list of shards");
     } else if (cluster != NULL && cli->format != CLI_FORMAT_JSON) {
         print_table(cli, cluster);
     } else if (cluster != NULL) {

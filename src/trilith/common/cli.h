@@ -5,6 +5,7 @@
 
 #include <stdio.h>
 
+#include "trilith/base/buf.h"
 #include "trilith/client.h"
 
 /* Every verb follows one rule: it prints JSON only in CLI_FORMAT_JSON. In CLI_FORMAT_RAW it prints
@@ -379,13 +380,6 @@ const char *cli_json_text(const struct json_t *object, const char *name); /* "-"
 /* Returns whether the report of a dry run says that the action would be refused. */
 bool cli_is_refused(const struct json_t *report);
 
-/* ---- token_table.c ---- */
-
-/* Prints the tokens, roles and blocked names of a document like that of GET /v1/tokens. */
-void cli_print_tokens(const struct json_t *root);
-/* Prints a line with the heading and the strings of a JSON array, unless the array is empty. */
-void cli_print_names(const char *heading, const struct json_t *names);
-
 /* ---- items.c ---- */
 
 struct cli_bytes {
@@ -400,29 +394,12 @@ struct cli_bytes cli_decode(const struct json_t *object, const char *name,
 /* Adds a field in the form that cli_decode() reads. */
 void cli_encode(struct json_t *object, const char *name, const char *encoding_name,
                 const void *data, size_t data_bytes);
-/* Sets a cell to the decoded text, or to its size if it is binary. */
-void cli_table_set_decoded(struct cli_table *table, uint32_t row, uint32_t column,
-                           const struct cli_bytes *decoded);
-/* Prints the key of an item unchanged, for a line of raw output. If the key has a tab, a line end
- * or a NUL, it prints an error instead and returns false, because a script would read another key,
- * with or without escapes. */
-bool cli_print_raw_key(const struct json_t *item, const char *verb);
+/* Returns whether a content type is not empty, and is safe in an HTTP header. */
+bool cli_accepts_content_type(struct bytes type);
 /* Parses the JSON body of a response, and clears the response. The caller owns the result. Returns
  * NULL after reporting an error; *out_code is then the exit code. */
 struct json_t *cli_take_page(struct trilith_response *response, enum trilith_status status,
                              const char *verb, int *out_code);
-
-/* Makes the later pages of a scan use the position that its first page has got, if any. The options
- * then borrow `position`. */
-void cli_stay_at_position(struct trilith_scan_options *options,
-                          const struct trilith_response *response,
-                          char position[TRILITH_POSITION_BYTES]);
-/* Names the alternatives if a scan has failed because its pages cannot show one state. */
-void cli_explain_scan(const struct cli *cli, struct trilith_response *response);
-
-struct strbuf;
-/* Appends the key of an item of GET /v1/kv to `out`, as a Python literal. */
-void cli_key_literal(const struct json_t *item, struct strbuf *out);
 
 void cli_print_json(const struct json_t *root);
 void cli_print_json_line(const struct json_t *root);
@@ -434,6 +411,7 @@ void cli_print_json_body(const struct trilith_response *response);
 /* Adds a field to the object, and takes ownership of `value`. Omits the field if memory runs
  * out. */
 void cli_json_put(struct json_t *object, const char *name, struct json_t *value);
+void cli_json_put_number(struct json_t *object, const char *name, uint64_t number);
 
 /* Flushes standard output. Returns `code`, or an error after it has reported one. */
 int cli_flush(int code);

@@ -47,42 +47,12 @@ void cli_encode(json_t *object, const char *name, const char *encoding_name, con
     free(text);
 }
 
-void cli_table_set_decoded(struct cli_table *table, uint32_t row, uint32_t column,
-                           const struct cli_bytes *decoded)
+bool cli_accepts_content_type(struct bytes type)
 {
-    if (decoded->is_text) {
-        cli_table_set_bytes(table, row, column, decoded->data, decoded->count);
-    } else {
-        cli_table_set(table, row, column, "(%zu bytes)", decoded->count);
+    for (size_t i = 0; i < type.count; i++) {
+        if ((type.data[i] < ' ' && type.data[i] != '\t') || type.data[i] == 0x7f) return false;
     }
-}
-
-bool cli_print_raw_key(const json_t *item, const char *verb)
-{
-    struct cli_bytes key = cli_decode(item, "key", "key_encoding");
-    if (key.data == NULL) {
-        (void)fprintf(stderr, "trilith: %s: the response has an item without a valid key\n", verb);
-        return false;
-    }
-
-    bool is_safe = true;
-    for (size_t i = 0; i < key.count && is_safe; i++) {
-        is_safe = strchr("\t\n\r", key.data[i]) == NULL; /* strchr() also matches a NUL. */
-    }
-
-    if (is_safe) {
-        (void)fwrite(key.data, 1, key.count, stdout); /* main checks stdout at the end */
-    } else {
-        char *shown = json_dumps(json_object_get(item, "key"), JSON_ENCODE_ANY | JSON_ENSURE_ASCII);
-        (void)fflush(stdout);
-        (void)fprintf(stderr,
-                      "trilith: %s: the key %s%s contains a tab, a line end or a NUL, so the list "
-                      "ends before it; use -o json\n",
-                      verb, shown != NULL ? shown : "", key.is_text ? "" : " (in base64)");
-        free(shown);
-    }
-    free(key.data);
-    return is_safe;
+    return type.count > 0;
 }
 
 json_t *cli_take_page(struct trilith_response *response, enum trilith_status status,
@@ -98,26 +68,4 @@ json_t *cli_take_page(struct trilith_response *response, enum trilith_status sta
     }
     trilith_response_clear(response);
     return page;
-}
-
-void cli_stay_at_position(struct trilith_scan_options *options,
-                          const struct trilith_response *response,
-                          char position[TRILITH_POSITION_BYTES])
-{
-    if (response->position[0] == '\0') return;
-    options->at = memcpy(position, response->position, TRILITH_POSITION_BYTES);
-    options->consistency = NULL;
-}
-
-void cli_explain_scan(const struct cli *cli, struct trilith_response *response)
-{
-    const char *reason = NULL;
-    if (strcmp(response->code, "compacted") == 0)
-        reason = "the keys have changed, and the history no longer reaches the first page";
-    if (strcmp(response->code, "disk_full") == 0) reason = "a disk is too full for a checkpoint";
-    if (reason == NULL || cli->options->scan.at != NULL) return;
-    (void)snprintf(response->message, sizeof response->message,
-                   "%s; `trilith backup` copies one state of any size, and --independent-pages "
-                   "accepts pages of different moments",
-                   reason);
 }

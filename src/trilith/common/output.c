@@ -250,6 +250,11 @@ void cli_json_put(json_t *object, const char *name, json_t *value)
     (void)json_object_set_new(object, name, value);
 }
 
+void cli_json_put_number(json_t *object, const char *name, uint64_t number)
+{
+    cli_json_put(object, name, json_integer((json_int_t)number));
+}
+
 const char *cli_json_text(const json_t *object, const char *name)
 {
     const char *value = json_string_value(json_object_get(object, name));

@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "trilith/base/assert.h"
 #include "trilith/base/error.h"
 #include "trilith/base/utf8.h"
 
@@ -18,6 +19,14 @@ void report_begin(const char *verb, bool is_json)
 {
     running_verb = verb;
     is_output_json = is_json;
+}
+
+void report_add_action(const char *action)
+{
+    static char both[64];
+    TL_ASSERT(running_verb != both);
+    (void)snprintf(both, sizeof both, "%s %s", running_verb, action);
+    running_verb = both;
 }
 
 const char *report_verb(void)
@@ -51,9 +60,9 @@ bool report_is_json(void)
     return head_bytes > 0 ? (size_t)head_bytes : 0;
 }
 
-/* Prints a message, which names the verb unless `label` is NULL. */
-[[gnu::format(printf, 3, 0)]] static void print(FILE *out, const char *label, const char *format,
-                                                va_list args)
+/* Prints a message, which begins with its subject and a label unless `subject` is NULL. */
+[[gnu::format(printf, 4, 0)]] static void print(FILE *out, const char *subject, const char *label,
+                                                const char *format, va_list args)
 {
     size_t head_bytes = count_head(format, args);
     char *message;
@@ -63,8 +72,8 @@ bool report_is_json(void)
     }
     utf8_mask_lines(message, strlen(message)); /* `out` may be standard output */
 
-    if (label != NULL) {
-        (void)fprintf(out, "trilith: %s: %s%s\n", running_verb, label, message);
+    if (subject != NULL) {
+        (void)fprintf(out, "trilith: %s: %s%s\n", subject, label, message);
     } else {
         (void)fprintf(out, "%s\n", message);
     }
@@ -76,9 +85,18 @@ bool report_error(const char *format, ...)
 {
     va_list args;
     va_start(args, format);
-    print(stderr, "", format, args);
+    print(stderr, running_verb, "", format, args);
     va_end(args);
     return false;
+}
+
+int report_exit(int code, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    print(stderr, running_verb, "", format, args);
+    va_end(args);
+    return code;
 }
 
 bool report_errno(const char *subject)
@@ -95,7 +113,25 @@ void report_warning(const char *format, ...)
 {
     va_list args;
     va_start(args, format);
-    print(stderr, "warning: ", format, args);
+    print(stderr, running_verb, "warning: ", format, args);
+    va_end(args);
+}
+
+void report_note(const char *format, ...)
+{
+    (void)fflush(stdout); /* main() checks standard output at the end. */
+    va_list args;
+    va_start(args, format);
+    print(stderr, running_verb, "", format, args);
+    va_end(args);
+}
+
+void report_hint(const char *format, ...)
+{
+    (void)fflush(stdout); /* main() checks standard output at the end. */
+    va_list args;
+    va_start(args, format);
+    print(stderr, "hint", "", format, args);
     va_end(args);
 }
 
@@ -103,6 +139,6 @@ void report_line(const char *format, ...)
 {
     va_list args;
     va_start(args, format);
-    print(is_output_json ? stderr : stdout, NULL, format, args);
+    print(is_output_json ? stderr : stdout, NULL, "", format, args);
     va_end(args);
 }

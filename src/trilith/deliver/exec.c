@@ -89,9 +89,8 @@ static bool refuse(struct environment *environment, struct bytes name, const cha
            report_error("the remaining keys were not checked");
 }
 
-static bool add_variable(void *context, const struct prefix_item *item)
+static bool add_variable(struct environment *environment, const struct prefix_item *item)
 {
-    struct environment *environment = context;
     if (prefix_is_marker(item->name) || prefix_is_folder(item)) return true;
 
     struct strbuf variable = {};
@@ -120,8 +119,12 @@ static bool add_variable(void *context, const struct prefix_item *item)
 /* Reads the variables, and returns an exit code. */
 static int read_environment(const struct cli *cli, struct environment *environment)
 {
-    int code = prefix_read(cli, environment->prefix, add_variable, environment);
-    if (code != TRILITH_OK) return code;
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor =
+        prefix_open(cli, environment->prefix, NULL);
+    for (struct prefix_item item; prefix_next(&cursor, &item);) {
+        if (!add_variable(environment, &item)) return TRILITH_ERROR;
+    }
+    if (cursor.status != TRILITH_OK) return prefix_report(&cursor);
     if (environment->refusals_count > 0) return TRILITH_ERROR;
     if (environment->has_permanent_key || cli->options->config.allows_empty) return TRILITH_OK;
     (void)report_error(PREFIX_EMPTY_FORMAT, environment->prefix);

@@ -96,13 +96,33 @@ static bool has_enough_keys(const struct mirror *mirror)
 
 /* ---- watching ---- */
 
-static bool apply_item(void *context, const struct prefix_item *item)
+static void apply_item(struct mirror *mirror, const struct prefix_item *item)
 {
-    struct mirror *mirror = context;
-    if (prefix_is_marker(item->name)) return true;
+    if (prefix_is_marker(item->name)) return;
     tree_apply(&mirror->tree, item);
     mirror->has_changed = true;
-    return true;
+}
+
+/* Applies an event of the watch. Returns false if it is malformed. */
+static bool apply_event(struct mirror *mirror, const json_t *event)
+{
+    const struct bytes prefix = bytes_of(mirror->dir.prefix);
+    struct cli_bytes key = cli_decode(event, "key", "key_encoding");
+    struct cli_bytes value = cli_decode(event, "value", "encoding");
+    bool is_deleted = strcmp(cli_json_text(event, "op"), "delete") == 0;
+    bool is_valid = key.data != NULL && (value.data != NULL || is_deleted) &&
+                    bytes_have_prefix(bytes_make(key.data, key.count), prefix);
+    if (is_valid) {
+        const struct prefix_item item = {
+            .name = bytes_skip(bytes_make(key.data, key.count), prefix.count),
+            .value = bytes_make(value.data, value.count),
+            .is_expiring = true,
+            .is_deleted = is_deleted};
+        apply_item(mirror, &item);
+    }
+    free(key.data);
+    free(value.data);
+    return is_valid;
 }
 
 static bool on_position(void *context, const struct trilith_watch_line *line)
@@ -121,7 +141,12 @@ static bool on_line(void *context, const struct trilith_watch_line *line)
     (void)on_position(mirror, line);
 
     mirror->has_changed = false;
-    bool is_valid = prefix_visit_events(prefix, line, apply_item, mirror);
+    [[gnu::cleanup(json_decrefp)]] json_t *root =
+        json_loadb(line->json, line->json_bytes, JSON_ALLOW_NUL, NULL);
+    const json_t *events = json_object_get(root, "events");
+    bool is_valid = json_is_array(events);
+    for (size_t i = 0; i < json_array_size(events) && is_valid; i++)
+        is_valid = apply_event(mirror, json_array_get(events, i));
     if (is_valid && !mirror->has_changed) return true;
 
     /* One read skips a whole backlog. A command for each commit might never catch up. */
@@ -192,16 +217,21 @@ static enum trilith_status read_tree(struct mirror *mirror, struct trilith_respo
     size_t used_bytes = TL_MIN(strlen(mirror->dir.path) + MIRROR_NAME_BYTES, PATH_MAX);
     tree_deinit(&mirror->tree);
     tree_init(&mirror->tree, prefix, PATH_MAX - used_bytes);
-    status = prefix_try_read(mirror->cli, prefix, at, apply_item, mirror, out_response);
-    memcpy(mirror->cluster, out_response->cluster, sizeof mirror->cluster);
-    if (at == NULL) memcpy(mirror->position, out_response->position, sizeof mirror->position);
-    return status;
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor = prefix_open(mirror->cli, prefix, at);
+    for (struct prefix_item item; prefix_next(&cursor, &item);) apply_item(mirror, &item);
+    memcpy(mirror->cluster, cursor.response.cluster, sizeof mirror->cluster);
+    if (at == NULL) memcpy(mirror->position, cursor.position, sizeof mirror->position);
+
+    trilith_response_clear(out_response);
+    *out_response = cursor.response;
+    cursor.response = (struct trilith_response){};
+    return cursor.status;
 }
 
 /* Reads the whole prefix, and returns an exit code. */
 static int read_prefix(struct mirror *mirror)
 {
-    struct trilith_response response;
+    struct trilith_response response = {};
     enum trilith_status status = read_tree(mirror, &response);
     if (status == TRILITH_OK) {
         mirror->read.due_ms = NEVER;

@@ -15,7 +15,9 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "../common/report.h"
 #include "../backup/backup.h"
+#include "../common/cursor.h"
 #include "../common/retry.h"
 #include "bolt_file.h"
 #include "export_backup.h"
@@ -26,8 +28,6 @@
 #include "trilith/base/progress.h"
 #include "trilith/wire/member_set.h"
 #include "trilith/wire/tablet.h"
-
-#define PAGE_ROWS_MAX 1000u
 
 struct export {
     struct cli *cli;
@@ -43,78 +43,25 @@ struct export {
     struct progress progress;
 };
 
-/* The position in the tablet that is being read. */
-struct cursor {
-    uint32_t group;
-    struct cli_bytes after; /* the last key read; data is NULL before the first page */
-};
-
-/* A client and the settings with which a tablet is read. */
-struct tablet_reader {
-    struct trilith_client *client;
-    const char *consistency;
-    uint32_t retry_ms;
-    const char *name; /* the prefix of error messages */
-    bool is_silent;   /* true if the last request got no response */
-};
-
 /* ---- rows ---- */
 
-static bool write_items(struct export *export, const json_t *items)
+/* Writes the rest of the tablet. After a failure, the cursor is after the last written key. `name`
+ * is the prefix of an error message. */
+static int export_rest(struct export *export, struct cursor *cursor, const char *name)
 {
-    size_t i;
-    json_t *item;
-    json_array_foreach(items, i, item)
-    {
-        if (!export_file_add(&export->file, item)) return false;
-    }
-    return true;
-}
-
-/* Fetches the next page of a tablet. Returns NULL after reporting an error; *out_code is then the
- * exit code. */
-static json_t *get_page(struct export *export, struct tablet_reader *reader,
-                        const struct cursor *cursor, int *out_code)
-{
-    struct trilith_scan_options options = export->options;
-    options.after = cursor->after.data;
-    options.after_bytes = cursor->after.count;
-    options.limit = PAGE_ROWS_MAX;
-    options.has_content_types = true;
-    options.group = cursor->group;
-    options.consistency = reader->consistency;
-
-    const struct retry retry = retry_begin(reader->retry_ms);
-    struct trilith_response response;
-    enum trilith_status status;
-    do {
-        status = trilith_scan(reader->client, &options, &response);
-    } while (retry_again(&retry, status, &response));
-
-    cli_stay_at_position(&export->options, &response, export->position);
-    cli_explain_scan(export->cli, &response);
-    reader->is_silent = response.http_status == 0;
-    export->is_denied |= response.http_status == 401 || response.http_status == 403;
-    if (status != TRILITH_OK) progress_clear(&export->progress);
-    return cli_take_page(&response, status, reader->name, out_code);
-}
-
-/* Writes the rest of the tablet. After a failure, the cursor is after the last written page. */
-static int export_rest(struct export *export, struct tablet_reader *reader, struct cursor *cursor)
-{
-    do {
-        int code;
-        json_t *page = get_page(export, reader, cursor, &code);
-        if (page == NULL) return code;
-        if (!write_items(export, json_object_get(page, "items"))) code = TRILITH_ERROR;
-        free(cursor->after.data);
-        cursor->after = cli_decode(page, "next", "next_encoding");
-        json_decref(page);
-        if (code != TRILITH_OK) return code;
+    for (const struct trilith_item *item; keys_next(cursor, &item);) {
+        if (!export_file_add(&export->file, item)) return TRILITH_ERROR;
+        if (cursor->page_at < cursor->page_count) continue;
         export->keys_total = TL_MAX(export->keys_total, export->file.keys_count);
         (void)progress_draw(&export->progress, export->file.keys_count, export->keys_total);
-    } while (cursor->after.data != NULL);
-    return TRILITH_OK;
+    }
+    if (cursor->status == TRILITH_OK) return TRILITH_OK;
+
+    struct trilith_response *response = &cursor->response;
+    export->is_denied |= response->http_status == 401 || response->http_status == 403;
+    progress_clear(&export->progress);
+    cursor_explain(export->cli, response);
+    return cli_report(response, cursor->status, name);
 }
 
 /* ---- reading from a cluster that has lost nodes ---- */
@@ -145,9 +92,9 @@ static uint64_t find_tablets_with_leader(const json_t *cluster)
  * tablet of a lost shard. */
 static bool read_from_leader(struct export *export, struct cursor *cursor)
 {
-    if ((export->with_leader >> cursor->group & 1) == 0) return false;
-    struct tablet_reader reader = {.client = export->cli->client, .name = "export"};
-    if (export_rest(export, &reader, cursor) == TRILITH_OK) return true;
+    if ((export->with_leader >> cursor->options.group & 1) == 0) return false;
+    cursor->retry_ms = 0;
+    if (export_rest(export, cursor, "export") == TRILITH_OK) return true;
     if (must_end(export)) return false;
     struct trilith_response response;
     enum trilith_status status;
@@ -181,16 +128,16 @@ static bool read_from_replica(struct export *export, int index, struct cursor *c
 {
     const struct cli_member *member = &export->survey->members[index];
     char name[CLI_ENDPOINT_BYTES + 32];
-    (void)snprintf(name, sizeof name, "export: tablet %" PRIu32 " at %s", cursor->group,
+    (void)snprintf(name, sizeof name, "export: tablet %" PRIu32 " at %s", cursor->options.group,
                    member->address);
-    struct tablet_reader reader = {
-        .client = cli_connect_member(export->cli, member, export->cli->timeout_ms),
-        .consistency = "local",
-        .retry_ms = export->cli->timeout_ms,
-        .name = name};
-    bool is_read = reader.client != NULL && export_rest(export, &reader, cursor) == TRILITH_OK;
-    trilith_client_destroy(reader.client);
-    if (reader.is_silent) member_set_add(&export->silent, (uint32_t)index);
+    cursor->client = cli_connect_member(export->cli, member, export->cli->timeout_ms);
+    cursor->options.consistency = "local";
+    cursor->retry_ms = export->cli->timeout_ms;
+    if (cursor->client == NULL) return false;
+
+    bool is_read = export_rest(export, cursor, name) == TRILITH_OK;
+    trilith_client_destroy(TL_TAKE(&cursor->client));
+    if (cursor->response.http_status == 0) member_set_add(&export->silent, (uint32_t)index);
     return is_read;
 }
 
@@ -199,13 +146,13 @@ static int rescue_tablet(struct export *export, struct cursor *cursor)
     bool is_read = read_from_leader(export, cursor);
     struct member_set skipped = export->silent;
     while (!is_read && !must_end(export)) {
-        int index = find_replica(export->survey, skipped, cursor->group);
+        int index = find_replica(export->survey, skipped, cursor->options.group);
         if (index < 0) break;
         is_read = read_from_replica(export, index, cursor);
         member_set_add(&skipped, (uint32_t)index);
     }
     if (must_end(export)) return TRILITH_ERROR;
-    if (!is_read) export->file.missing |= 1u << cursor->group;
+    if (!is_read) export->file.missing |= 1u << cursor->options.group;
     return TRILITH_OK;
 }
 
@@ -229,7 +176,7 @@ static int choose_position(struct export *export)
     } while (retry_again(&retry, status, &response));
 
     export->options.at = export->position;
-    cli_explain_scan(export->cli, &response);
+    cursor_explain(export->cli, &response);
     int code = status == TRILITH_OK ? TRILITH_OK : cli_report(&response, status, "export");
     trilith_response_clear(&response);
     return code;
@@ -237,14 +184,15 @@ static int choose_position(struct export *export)
 
 static int export_tablets(struct export *export)
 {
-    struct tablet_reader reader = {
-        .client = export->cli->client, .retry_ms = export->cli->timeout_ms, .name = "export"};
     int code = choose_position(export);
+    export->options.has_content_types = true;
     for (uint32_t group = 1; group <= export->file.tablets_count && code == TRILITH_OK; group++) {
-        struct cursor cursor = {.group = group};
+        export->options.group = group;
+        [[gnu::cleanup(cursor_close)]] struct cursor cursor =
+            cursor_open(export->cli, &export->options);
+        cursor.retries_first = true;
         code = export->is_local ? rescue_tablet(export, &cursor)
-                                : export_rest(export, &reader, &cursor);
-        free(cursor.after.data);
+                                : export_rest(export, &cursor, "export");
     }
     return code;
 }
@@ -286,7 +234,7 @@ static int export_cluster(struct cli *cli, const char *path)
     if (json_array_size(shards) > 0) {
         code = export_all(&export, path);
     } else {
-        (void)fprintf(stderr, "trilith: export: there is no cluster yet\n");
+        (void)report_error("there is no cluster yet");
         code = TRILITH_UNAVAILABLE;
     }
     cli_survey_end(&survey);

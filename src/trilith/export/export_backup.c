@@ -8,11 +8,10 @@
 #include "export_backup.h"
 
 #include <errno.h>
-#include <jansson.h>
 #include <stdlib.h>
 
+#include "../common/report.h"
 #include "export_file.h"
-#include "import_row.h"
 #include "trilith/backup/restore_intents.h"
 
 #include "trilith/base/utf8.h"
@@ -31,30 +30,58 @@ struct extraction {
     uint8_t bound[KEY_BYTES_MAX]; /* the buffer for the end of `range` */
     struct restore_intents intents;
     struct strbuf leases; /* an array of struct lease_ttl */
-    FILE *deferred;       /* the items that have a lease, as JSON; NULL before the first item */
+    FILE *deferred;       /* the rows that have a lease; NULL before the first row */
     uint64_t deferred_count;
     bool has_failed;
 };
+
+static struct row_header header_of(struct bytes row)
+{
+    struct row_header header;
+    enum tl_err err = row_decode(row, true, &header);
+    TL_ASSERT(err == TL_OK); /* The reader of the backup has checked the row. */
+    return header;
+}
+
+static bool write_row(struct extraction *extraction, struct bytes key, struct bytes row,
+                      uint64_t ttl_s)
+{
+    const struct row_header header = header_of(row);
+    const struct bytes value = row_value(row, &header), type = row_content_type(row, &header);
+    char type_text[CONTENT_TYPE_BYTES_MAX + 1] = "";
+    if (cli_accepts_content_type(type) && utf8_is_valid(type))
+        memcpy(type_text, type.data, type.count);
+
+    const struct trilith_item item = {(const char *)key.data,
+                                      key.count,
+                                      (const char *)value.data,
+                                      value.count,
+                                      type_text,
+                                      .ttl_s = ttl_s,
+                                      .lease = header.expiry.lease};
+    return export_file_add(&extraction->file, &item);
+}
 
 /* ---- keys with a lease ---- */
 
 static bool fail_temporary(void)
 {
-    (void)fprintf(stderr,
-                  "trilith: export: temporary file: %s; TMPDIR must name a directory with free "
-                  "space for the keys that have a lease\n",
-                  strerror(errno));
-    return false;
+    return report_error("temporary file: %s; TMPDIR must name a directory with free space for the "
+                        "keys that have a lease",
+                        strerror(errno));
 }
 
-static bool defer_item(struct extraction *extraction, const json_t *item)
+/* Saves the sizes of a key and its row, and then both. */
+static bool defer_row(struct extraction *extraction, struct bytes key, struct bytes row)
 {
     if (extraction->deferred == NULL) extraction->deferred = output_file_create_unnamed();
-    if (extraction->deferred == NULL || json_dumpf(item, extraction->deferred, JSON_COMPACT) != 0) {
-        return fail_temporary();
-    }
+    FILE *file = extraction->deferred;
+    const size_t sizes[] = {key.count, row.count};
     extraction->deferred_count++;
-    return true;
+    return (file != NULL && fwrite(sizes, sizeof sizes, 1, file) == 1 &&
+            fwrite(key.data, key.count, 1, file) == 1 &&
+            fwrite(row.data, row.count, 1, file) == 1) ||
+           fail_temporary();
 }
 
 static int compare_leases(const void *one, const void *other)
@@ -75,15 +102,20 @@ static bool write_deferred(struct extraction *extraction)
 
     bool is_written = true;
     for (uint64_t i = 0; i < extraction->deferred_count && is_written; i++) {
-        json_t *item =
-            json_loadf(extraction->deferred, JSON_DISABLE_EOF_CHECK | JSON_ALLOW_NUL, NULL);
-        if (item == NULL) return fail_temporary();
-        const struct lease_ttl wanted = {.id = cli_json_number(item, "lease")};
-        const struct lease_ttl *lease =
-            count > 0 ? bsearch(&wanted, leases, count, size, compare_leases) : NULL;
-        if (lease != NULL) cli_json_put(item, "ttl", json_integer((json_int_t)lease->ttl_s));
-        is_written = export_file_add(&extraction->file, item);
-        json_decref(item);
+        size_t sizes[2];
+        if (fread(sizes, sizeof sizes, 1, extraction->deferred) != 1) return fail_temporary();
+        struct buf *saved = buf_create(sizes[0] + sizes[1]);
+        is_written = fread(saved->data, sizes[0] + sizes[1], 1, extraction->deferred) == 1 ||
+                     fail_temporary();
+        if (is_written) {
+            const struct bytes row = bytes_make(saved->data + sizes[0], sizes[1]);
+            const struct lease_ttl wanted = {.id = header_of(row).expiry.lease};
+            const struct lease_ttl *lease =
+                count > 0 ? bsearch(&wanted, leases, count, size, compare_leases) : NULL;
+            is_written = write_row(extraction, bytes_make(saved->data, sizes[0]), row,
+                                   lease != NULL ? lease->ttl_s : 0);
+        }
+        buf_release(saved);
     }
     return is_written;
 }
@@ -96,30 +128,11 @@ static void add_row(void *context, struct bytes env_key, struct bytes row, uint6
     struct bytes key = bytes_skip(env_key, 1);
     if (extraction->has_failed || !event_filter_has_key(&extraction->range, key)) return;
 
-    struct row_header header;
-    enum tl_err err = row_decode(row, true, &header);
-    TL_ASSERT(err == TL_OK); /* The reader of the backup has checked the row. */
-    json_t *item = json_object();
-    cli_encode(item, "key", "key_encoding", key.data, key.count);
-    const struct bytes value = row_value(row, &header);
-    cli_encode(item, "value", "encoding", value.data, value.count);
-    struct bytes type = row_content_type(row, &header);
-    if (import_accepts_content_type(type) && utf8_is_valid(type)) {
-        cli_json_put(item, "content_type", json_stringn((const char *)type.data, type.count));
-    }
-
-    if (header.expiry.deadline_us != 0) {
-        uint64_t ttl_s = ttl_of_deadline(lease_time_us, header.expiry.deadline_us);
-        cli_json_put(item, "ttl", json_integer((json_int_t)ttl_s));
-    }
-
-    if (header.expiry.lease != 0) {
-        cli_json_put(item, "lease", json_integer((json_int_t)header.expiry.lease));
-        extraction->has_failed = !defer_item(extraction, item);
-    } else {
-        extraction->has_failed = !export_file_add(&extraction->file, item);
-    }
-    json_decref(item);
+    const struct expiry expiry = header_of(row).expiry;
+    uint64_t ttl_s =
+        expiry.deadline_us != 0 ? ttl_of_deadline(lease_time_us, expiry.deadline_us) : 0;
+    extraction->has_failed = !(expiry.lease != 0 ? defer_row(extraction, key, row)
+                                                 : write_row(extraction, key, row, ttl_s));
 }
 
 static bool on_item(void *context, const struct backup_item *item)
@@ -190,10 +203,8 @@ int export_backup(struct cli *cli, struct source *source, const char *path)
     const struct trilith_range range = cli_range(cli);
     if (range.prefix_bytes > KEY_BYTES_MAX || range.start_bytes > KEY_BYTES_MAX ||
         range.end_bytes > KEY_BYTES_MAX) {
-        (void)fprintf(stderr,
-                      "trilith: export: --prefix, --start and --end take at most %u bytes\n",
-                      KEY_BYTES_MAX);
-        return TRILITH_USAGE;
+        return report_exit(TRILITH_USAGE, "--prefix, --start and --end take at most %u bytes",
+                           KEY_BYTES_MAX);
     }
 
     struct extraction extraction = {.file = {.format = cli->format}};

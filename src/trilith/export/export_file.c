@@ -23,28 +23,22 @@ static bool write_line(struct export_file *file, const json_t *object)
     return false;
 }
 
-static void drop_default(json_t *item, const char *name, const char *value)
+bool export_file_add(struct export_file *file, const struct trilith_item *item)
 {
-    if (strcmp(cli_json_text(item, name), value) == 0) (void)json_object_del(item, name);
-}
+    [[gnu::cleanup(json_decrefp)]] json_t *line = json_object();
+    cli_encode(line, "key", "key_encoding", item->key, item->key_bytes);
+    cli_encode(line, "value", "encoding", item->value, item->value_bytes);
+    const char *type = item->content_type;
+    if (type != NULL && type[0] != '\0' && strcmp(type, "application/octet-stream") != 0)
+        cli_json_put(line, "content_type", json_string(type));
 
-bool export_file_add(struct export_file *file, json_t *item)
-{
-    drop_default(item, "encoding", "utf-8");
-    drop_default(item, "content_type", "application/octet-stream");
-    (void)json_object_del(item, "revision");
-    (void)json_object_del(item, "version");
-    if (json_object_del(item, "lease") == 0) {
-        file->leased_count++;
-        /* A key whose lease has ended or was lost in a salvage must not become permanent. */
-        if (json_object_get(item, "ttl") == NULL) cli_json_put(item, "ttl", json_integer(1));
-    }
-    /* A lease of etcd's API may last longer than the longest TTL of a key. */
-    if (json_integer_value(json_object_get(item, "ttl")) > TTL_S_MAX) {
-        cli_json_put(item, "ttl", json_integer(TTL_S_MAX));
-    }
+    /* A key whose lease has ended or was lost in a salvage must not become permanent. A lease of
+     * etcd's API may last longer than the longest TTL of a key. */
+    uint64_t ttl_s = TL_MIN(TL_MAX(item->ttl_s, item->lease != 0 ? 1u : 0u), TTL_S_MAX);
+    if (ttl_s != 0) cli_json_put_number(line, "ttl", ttl_s);
+    file->leased_count += item->lease != 0;
     file->keys_count++;
-    return write_line(file, item);
+    return write_line(file, line);
 }
 
 static bool write_end(struct export_file *file)
@@ -61,10 +55,8 @@ static bool write_end(struct export_file *file)
 static void print_summary(const struct export_file *file)
 {
     if (file->leased_count > 0) {
-        (void)fprintf(stderr,
-                      "trilith: export: warning: keys that have a TTL in the file instead of their "
-                      "lease: %" PRIu64 "\n",
-                      file->leased_count);
+        report_warning("keys that have a TTL in the file instead of their lease: %" PRIu64,
+                       file->leased_count);
     }
     if (file->format == CLI_FORMAT_JSON) {
         (void)fprintf(stderr, "{\"keys\":%" PRIu64 ",\"missing_tablets\":%d}\n", file->keys_count,
@@ -94,9 +86,8 @@ static int finish_incomplete(struct export_file *file)
     (void)fprintf(stderr, "\n");
 
     if (strcmp(name, file->output.path) != 0) {
-        (void)fprintf(stderr,
-                      "trilith: export: an incomplete export does not replace %s; it is in %s\n",
-                      file->output.path, name);
+        (void)report_error("an incomplete export does not replace %s; it is in %s",
+                           file->output.path, name);
     }
     return TRILITH_ERROR;
 }

@@ -25,9 +25,9 @@ struct export_file {
     uint64_t leased_count; /* the exported keys that have a lease */
 };
 
-/* Writes an item of a scan, after removing its revision, version and lease, which are meaningless
+/* Writes an item without its revision, version and lease, which are meaningless
  * in another cluster. A key with a lease keeps its `ttl`. Returns false if a write has failed. */
-bool export_file_add(struct export_file *file, struct json_t *item);
+bool export_file_add(struct export_file *file, const struct trilith_item *item);
 
 /* Completes the file and prints a summary if the source's exit code is TRILITH_OK, and otherwise
  * discards the file. Returns the exit code of the export. */

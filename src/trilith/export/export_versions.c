@@ -12,19 +12,13 @@
 static int export_key(struct export_file *file, const struct past_state *state,
                       const struct past_key *key)
 {
-    struct trilith_response response;
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
     int code = past_state_read_value(state, key, &response);
-    if (code == TRILITH_OK) {
-        json_t *item = json_object();
-        cli_encode(item, "key", "key_encoding", key->key, key->key_bytes);
-        cli_encode(item, "value", "encoding", response.body, response.body_bytes);
-        if (response.content_type[0] != '\0')
-            cli_json_put(item, "content_type", json_string(response.content_type));
-        if (!export_file_add(file, item)) code = TRILITH_ERROR;
-        json_decref(item);
-    }
-    trilith_response_clear(&response);
-    return code;
+    if (code != TRILITH_OK) return code;
+    const struct trilith_item item = {(const char *)key->key, key->key_bytes,
+                                      (const char *)response.body, response.body_bytes,
+                                      .content_type = response.content_type};
+    return export_file_add(file, &item) ? TRILITH_OK : TRILITH_ERROR;
 }
 
 static int export_keys(struct export_file *file, const struct past_state *state)

@@ -11,23 +11,23 @@
 #include <jansson.h>
 #include <stdlib.h>
 
+#include "../common/cursor.h"
+#include "../common/records.h"
+#include "../common/report.h"
 #include "../versions/key_history.h"
 #include "history_reader.h"
 #include "trilith/kv/kv_state.h"
 
 /* ---- output ---- */
 
-static struct cli_table table;
-
 /* Reports that the history has nothing to list, and returns the exit code. */
 static int report_nothing(const struct history_reader *reader, const char *what)
 {
-    (void)fprintf(
-        stderr, "trilith: history: the history has no %s%s\n", what,
+    return report_exit(
+        TRILITH_NOT_FOUND, "the history has no %s%s", what,
         reader->trimmed != 0
             ? "; it is too short to show older changes, or they were purged, so use a backup"
             : "");
-    return TRILITH_NOT_FOUND;
 }
 
 /* ---- the versions of a key ---- */
@@ -36,6 +36,7 @@ struct versions {
     struct history_reader reader;
     struct key_history *lasting; /* NULL if the key has no lasting versions */
     uint64_t count;
+    struct records records;
 };
 
 /* Lists the state of the key at a revision. `item` is an event, its previous state, or an item of a
@@ -53,27 +54,12 @@ static void list_version(struct versions *versions, uint64_t revision, const cha
 
     struct position position = versions->reader.reached;
     position.revisions[0] = revision;
-    struct strbuf text = {};
-    const char *at = position_format(&position, &text);
-
-    if (versions->reader.cli->format == CLI_FORMAT_JSON) {
-        json_t *line =
-            json_pack("{s:s,s:s,s:O*,s:O*,s:O*}", "position", at, "change", change, "version",
-                      json_object_get(item, "version"), "value", json_object_get(item, "value"),
-                      "encoding", json_object_get(item, "encoding"));
-        cli_print_json_line(line);
-        json_decref(line);
-    } else {
-        uint32_t row = cli_table_next_row(&table);
-        struct cli_bytes value = cli_decode(item, "value", "encoding");
-        cli_table_set(&table, row, 0, "%s", at);
-        cli_table_set(&table, row, 1, "%s", change);
-        cli_table_set(&table, row, 2, value.data != NULL ? "%llu" : "-",
-                      cli_json_number(item, "version"));
-        cli_table_set_decoded(&table, row, 3, &value);
-        free(value.data);
-    }
-    strbuf_clear(&text);
+    [[gnu::cleanup(strbuf_clear)]] struct strbuf text = {};
+    json_t *row =
+        json_pack("{s:s,s:s,s:O*,s:O*,s:O*}", "position", position_format(&position, &text),
+                  "change", change, "version", json_object_get(item, "version"), "value",
+                  json_object_get(item, "value"), "encoding", json_object_get(item, "encoding"));
+    (void)records_add(&versions->records, row);
 }
 
 static void on_key_events(void *context, uint32_t part, const json_t *events)
@@ -95,30 +81,37 @@ static int list_unchanged(struct versions *versions)
     /* The key, if it exists, is the first of the keys that have it as a prefix. */
     struct bytes key = versions->reader.key;
     const struct trilith_scan_options options = {
-        .prefix = key.data, .prefix_bytes = key.count, .limit = 1, .independent_pages = true};
-    struct trilith_response response;
-    enum trilith_status status = trilith_scan(versions->reader.cli->client, &options, &response);
-    int code;
-    json_t *page = cli_take_page(&response, status, "history", &code);
+        .prefix = key.data, .prefix_bytes = key.count, .independent_pages = true};
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor =
+        cursor_open(versions->reader.cli, &options);
+    cursor.limit = 1;
 
     /* The item begins with the key, so it is that key if it has the same length. */
-    const json_t *item = json_array_get(json_object_get(page, "items"), 0);
-    struct cli_bytes found = cli_decode(item, "key", "key_encoding");
-    if (found.count == key.count) {
-        uint64_t revision = cli_json_number(item, "revision");
-        list_version(versions, TL_MAX(revision, versions->reader.reached.revisions[0]), "earlier",
-                     item);
+    const struct trilith_item *item;
+    if (keys_next(&cursor, &item) && item->key_bytes == key.count) {
+        [[gnu::cleanup(json_decrefp)]] json_t *json = cursor_item_json(&cursor, item);
+        list_version(versions, TL_MAX(item->revision, versions->reader.reached.revisions[0]),
+                     "earlier", json);
     }
-    free(found.data);
-    json_decref(page);
-    return code;
+    return cursor_report(&cursor);
+}
+
+/* Shows the count of a key's writes, which a deleted key does not have. */
+static void show_counter(struct strbuf *cell, const json_t *row, const char *member)
+{
+    strbuf_printf(cell, json_object_get(row, "value") != NULL ? "%llu" : "-",
+                  cli_json_number(row, member));
 }
 
 /* Passes the short history of a key to list_version(). Returns an exit code. */
 static int read_recent(struct cli *cli, struct bytes key, struct versions *versions)
 {
-    static const char *const heads[] = {"POSITION", "CHANGE", "VERSION", "VALUE"};
-    cli_table_begin(&table, heads, TL_COUNT_OF(heads));
+    static const struct column columns[] = {{"POSITION", .member = "position"},
+                                            {"CHANGE", .member = "change"},
+                                            {"VERSION", "version", .show = show_counter},
+                                            {"VALUE", "value", .absent = ""},
+                                            {}};
+    versions->records = records_begin(cli->format, columns);
     versions->reader = (struct history_reader){
         .cli = cli, .key = key, .on_events = on_key_events, .context = versions};
     if (versions->lasting != NULL)
@@ -133,13 +126,11 @@ static int list_recent(struct cli *cli, struct bytes key)
     int code = read_recent(cli, key, &versions);
     if (code != TRILITH_OK) return code;
     if (versions.count == 0) return report_nothing(&versions.reader, "version of this key");
-    if (cli->format != CLI_FORMAT_JSON) cli_table_print(&table);
+    (void)records_end(&versions.records, code);
     if (versions.reader.trimmed != 0) {
-        (void)fflush(stdout); /* main() checks standard output at the end. */
-        (void)fprintf(stderr,
-                      "trilith: history: changes up to revision %" PRIu64
-                      " may be missing, because the history is too short\n",
-                      versions.reader.oldest[0]);
+        (void)report_error("changes up to revision %" PRIu64
+                           " may be missing, because the history is too short",
+                           versions.reader.oldest[0]);
     }
     return TRILITH_OK;
 }
@@ -153,8 +144,8 @@ static int list_lasting(struct cli *cli, struct bytes key, struct key_history *l
         /* A failure has been reported, and the lasting versions are complete despite it. */
         (void)read_recent(cli, key, &versions);
         if (cli->is_stopped != NULL && cli->is_stopped(NULL)) return TRILITH_ERROR;
-        if (cli->format != CLI_FORMAT_JSON && table.rows_count > 1) {
-            cli_table_print(&table);
+        if (cli->format != CLI_FORMAT_JSON && versions.records.rows_count > 0) {
+            (void)records_end(&versions.records, TRILITH_OK);
             (void)putchar('\n');
         }
     }
@@ -209,6 +200,7 @@ struct tablet {
 struct deletions {
     struct history_reader reader;
     struct tablet tablets[TABLETS_COUNT];
+    struct records records;
     uint64_t count;
 };
 
@@ -227,22 +219,12 @@ static void list_deletion(struct deletions *deletions, uint32_t part,
     choose(deletions->tablets[part].chosen, deletion);
     deletions->count++;
 
-    if (deletions->reader.cli->format == CLI_FORMAT_JSON) {
-        json_t *line = json_pack(
-            "{s:i,s:I,s:I,s:O*,s:O*}", "tablet", (int)part + 1, "before",
-            (json_int_t)deletion->before, "keys", (json_int_t)deletion->keys_count, "key",
-            json_object_get(first, "key"), "key_encoding", json_object_get(first, "key_encoding"));
-        cli_print_json_line(line);
-        json_decref(line);
-    } else if (deletions->reader.cli->format == CLI_FORMAT_TABLE) {
-        uint32_t row = cli_table_next_row(&table);
-        struct cli_bytes key = cli_decode(first, "key", "key_encoding");
-        cli_table_set(&table, row, 0, "%" PRIu32, part + 1);
-        cli_table_set(&table, row, 1, "%" PRIu64, deletion->before);
-        cli_table_set(&table, row, 2, "%" PRIu64, deletion->keys_count);
-        cli_table_set_decoded(&table, row, 3, &key);
-        free(key.data);
-    }
+    if (deletions->reader.cli->format == CLI_FORMAT_RAW) return; /* It has only a position. */
+    json_t *row = json_pack("{s:i,s:I,s:I,s:O*,s:O*}", "tablet", (int)part + 1, "before",
+                            (json_int_t)deletion->before, "keys", (json_int_t)deletion->keys_count,
+                            "key", json_object_get(first, "key"), "key_encoding",
+                            json_object_get(first, "key_encoding"));
+    (void)records_add(&deletions->records, row);
 }
 
 static void close_deletion(struct deletions *deletions, uint32_t part)
@@ -379,37 +361,36 @@ static void print_warnings(const struct deletions *deletions)
     const struct summary largest = summarize(deletions, CHOICE_LARGEST);
     (void)fflush(stdout); /* main() checks standard output at the end. */
     if (largest.lacks_older) {
-        (void)fprintf(stderr,
-                      "trilith: history: warning: the history may be too short, because it "
-                      "begins with the largest deletion; if more than %" PRIu64
-                      " keys were deleted, use a backup for the others\n",
-                      largest.keys_count);
+        report_warning("the history may be too short, because it begins with the largest deletion; "
+                       "if more than %" PRIu64 " keys were deleted, use a backup for the others",
+                       largest.keys_count);
     } else if (deletions->reader.trimmed != 0) {
-        (void)fprintf(
-            stderr,
-            "trilith: history: older changes are no longer in the history; if more than %" PRIu64
-            " keys were deleted, use a backup for the others\n",
-            largest.keys_count);
+        (void)report_error("older changes are no longer in the history; if more than %" PRIu64
+                           " keys were deleted, use a backup for the others",
+                           largest.keys_count);
     }
     if (largest.newer_count > 0) {
-        (void)fprintf(stderr,
-                      "trilith: history: warning: keys that were written during the largest "
-                      "deletion, and lack their last value at its position: %" PRIu64 "\n",
-                      largest.newer_count);
+        report_warning("keys that were written during the largest deletion, and lack their last "
+                       "value at its position: %" PRIu64,
+                       largest.newer_count);
     }
 }
 
 static int list_deletions(struct cli *cli)
 {
-    static const char *const heads[] = {"TABLET", "BEFORE", "KEYS", "FIRST KEY"};
-    cli_table_begin(&table, heads, TL_COUNT_OF(heads));
+    static const struct column columns[] = {{"TABLET", .member = "tablet"},
+                                            {"BEFORE", .member = "before"},
+                                            {"KEYS", .member = "keys"},
+                                            {"FIRST KEY", .member = "key"},
+                                            {}};
     struct deletions deletions = {
-        .reader = {.cli = cli, .on_events = on_range_events, .context = &deletions}};
+        .reader = {.cli = cli, .on_events = on_range_events, .context = &deletions},
+        .records = records_begin(cli->format, columns)};
     int code = history_reader_run(&deletions.reader);
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) close_deletion(&deletions, i);
     if (code != TRILITH_OK) return code;
     if (deletions.count == 0) return report_nothing(&deletions.reader, "deletion in this range");
-    if (cli->format == CLI_FORMAT_TABLE) cli_table_print(&table);
+    if (cli->format != CLI_FORMAT_RAW) (void)records_end(&deletions.records, code);
     for (enum choice choice = 0; choice < CHOICES_COUNT; choice++) print_choice(&deletions, choice);
     print_warnings(&deletions);
     return TRILITH_OK;

@@ -6,6 +6,7 @@
 #include <jansson.h>
 #include <stdlib.h>
 
+#include "../common/report.h"
 #include "../cluster/cluster.h"
 
 /* A busy node drops its oldest changes while they are requested. Each further attempt therefore
@@ -101,7 +102,7 @@ static int watch(struct pass *pass, const char *since, bool *out_is_compacted)
         (void)cli_report(&response, TRILITH_ERROR, "history");
     trilith_response_clear(&response);
 
-    if (pass->is_malformed) (void)fprintf(stderr, "trilith: history: the response is malformed\n");
+    if (pass->is_malformed) (void)report_error("the response is malformed");
     bool is_stopped = cli->is_stopped != NULL && cli->is_stopped(NULL);
     return pass->is_malformed || is_stopped ? TRILITH_ERROR : (int)status;
 }
@@ -143,11 +144,10 @@ static int skip_dropped(struct pass *pass, const struct cli_survey *survey, uint
             is_sharded && reader->key.data != NULL ? tablet_of_key(reader->key) : i + 1;
         uint64_t first = find_first(survey, group);
         if (first == 0) {
-            (void)fprintf(stderr,
-                          "trilith: history: no replica of group %" PRIu32
-                          " can be reached; add a node that has one to the endpoints\n",
-                          group);
-            return TRILITH_UNAVAILABLE;
+            return report_exit(TRILITH_UNAVAILABLE,
+                               "no replica of group %" PRIu32
+                               " can be reached; add a node that has one to the endpoints",
+                               group);
         }
 
         uint64_t oldest = TL_MIN(first - 1, start.revisions[i]);
@@ -193,8 +193,7 @@ int history_reader_run(struct history_reader *reader)
         int code = run_pass(reader, margins_percent[i], &is_compacted);
         if (!is_compacted) return code;
     }
-    (void)fprintf(stderr,
-                  "trilith: history: the history is too short: the nodes have dropped the changes "
-                  "or their previous values before they could be read; use a backup\n");
-    return TRILITH_ERROR;
+    return report_exit(TRILITH_ERROR,
+                       "the history is too short: the nodes have dropped the changes or their "
+                       "previous values before they could be read; use a backup");
 }

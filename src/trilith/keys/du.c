@@ -5,16 +5,9 @@
  * could not be read at one position.
  */
 
-#include <inttypes.h>
-#include <jansson.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
+#include "../common/cursor.h"
+#include "../common/records.h"
 #include "../common/report.h"
-#include "pages.h"
-#include "trilith/base/size.h"
-#include "trilith/base/strbuf.h"
 #include "trilith/wire/fetch.h"
 
 struct sum {
@@ -22,105 +15,78 @@ struct sum {
     uint64_t bytes; /* the size of the keys and their values */
 };
 
-struct usage {
-    const struct cli *cli;
-    struct cli_table *table;
-    struct bytes prefix;
-    struct bytes delimiter;
-    struct strbuf folder; /* the folder of the last key; empty if that is in none */
-    struct sum folder_sum;
-    struct sum total;
-};
-
-/* Prints the sum of a folder, or of the whole prefix. Returns false after reporting a name that
- * does not fit into a raw line. */
-static bool print_sum(struct usage *usage, struct bytes name, struct sum sum, bool is_total)
+static void show_folder(struct strbuf *cell, const json_t *row, const char *member)
 {
-    json_t *item = json_object();
-    cli_encode(item, "key", "key_encoding", name.data, name.count);
-    bool is_printed = true;
-    if (usage->cli->format == CLI_FORMAT_JSON) {
-        cli_json_put(item, "keys", json_integer((json_int_t)sum.keys_count));
-        cli_json_put(item, "bytes", json_integer((json_int_t)sum.bytes));
-        if (is_total) cli_json_put(item, "total", json_true());
-        cli_print_json_line(item);
-    } else if (usage->cli->format == CLI_FORMAT_TABLE) {
-        uint32_t row = cli_table_next_row(usage->table);
-        struct cli_bytes text = cli_decode(item, "key", "key_encoding");
-        cli_table_set(usage->table, row, 0, "%" PRIu64, sum.keys_count);
-        cli_table_set(usage->table, row, 1, "%s", size_text_of(sum.bytes).text);
-        cli_table_set_decoded(usage->table, row, 2, &text);
-        if (is_total) cli_table_set(usage->table, row, 2, "(total)");
-        free(text.data);
+    if (json_is_true(json_object_get(row, "total"))) {
+        strbuf_add(cell, bytes_of("(total)"));
     } else {
-        (void)printf("%" PRIu64 "\t%" PRIu64 "\t", sum.keys_count, sum.bytes);
-        is_printed = cli_print_raw_key(item, "du");
-        (void)putchar('\n');
+        records_show_text(cell, row, member);
     }
-    json_decref(item);
-    return is_printed;
 }
 
-/* Prints the previous folder unless it is the same. */
-static bool enter_folder(struct usage *usage, struct bytes folder)
+static const struct column columns[] = {
+    {"KEYS", "keys", .is_raw = true},
+    {"SIZE", "bytes", .is_raw = true, .show = records_show_size},
+    {"FOLDER", "key", .is_raw = true, .show = show_folder},
+    {}};
+
+/* Adds the sum of the whole prefix, or that of a folder unless its name is empty. */
+static bool add_sum(struct records *records, struct bytes name, struct sum sum, bool is_total)
 {
-    struct bytes previous = strbuf_bytes(&usage->folder);
-    if (bytes_equal(folder, previous)) return true;
-    bool is_printed = previous.count == 0 || print_sum(usage, previous, usage->folder_sum, false);
-    usage->folder.count = 0;
-    strbuf_add(&usage->folder, folder);
-    usage->folder_sum = (struct sum){};
-    return is_printed;
+    if (name.count == 0 && !is_total) return true;
+    json_t *row = json_object();
+    cli_encode(row, "key", "key_encoding", name.data, name.count);
+    cli_json_put_number(row, "keys", sum.keys_count);
+    cli_json_put_number(row, "bytes", sum.bytes);
+    if (is_total) cli_json_put(row, "total", json_true());
+    return records_add(records, row);
 }
 
-static bool add_page(void *context, const json_t *page)
+static int add_sums(struct records *records, struct cursor *cursor, struct bytes delimiter)
 {
-    struct usage *usage = context;
-    const json_t *items = json_object_get(page, "items");
-    for (size_t i = 0; i < json_array_size(items); i++) {
-        const json_t *item = json_array_get(items, i);
-        if (json_object_get(item, "bytes") == NULL)
-            return report_error("a node does not report the sizes of values; upgrade all members");
+    const struct bytes prefix = bytes_make(cursor->options.prefix, cursor->options.prefix_bytes);
+    [[gnu::cleanup(strbuf_clear)]] struct strbuf folder = {}; /* that of the last key, or empty */
+    struct sum sum = {}, total = {};
+    for (const struct trilith_item *item; keys_next(cursor, &item);) {
+        if (cursor_value_bytes(cursor) == UINT64_MAX) {
+            return report_exit(TRILITH_ERROR,
+                               "a node does not report the sizes of values; upgrade all members");
+        }
 
-        struct cli_bytes key = cli_decode(item, "key", "key_encoding");
-        bool is_entered = enter_folder(usage, key_folder(bytes_make(key.data, key.count),
-                                                         usage->prefix.count, usage->delimiter));
-        free(key.data);
-        if (!is_entered) return false;
+        struct bytes name =
+            key_folder(bytes_make(item->key, item->key_bytes), prefix.count, delimiter);
+        if (!bytes_equal(name, strbuf_bytes(&folder))) {
+            if (!add_sum(records, strbuf_bytes(&folder), sum, false)) return TRILITH_ERROR;
+            strbuf_cut(&folder, 0);
+            strbuf_add(&folder, name);
+            sum = (struct sum){};
+        }
 
-        uint64_t bytes = key.count + cli_json_number(item, "bytes");
-        usage->folder_sum.keys_count++;
-        usage->folder_sum.bytes += bytes;
-        usage->total.keys_count++;
-        usage->total.bytes += bytes;
+        uint64_t bytes = item->key_bytes + cursor_value_bytes(cursor);
+        sum = (struct sum){sum.keys_count + 1, sum.bytes + bytes};
+        total = (struct sum){total.keys_count + 1, total.bytes + bytes};
     }
-    return true;
+    if (cursor->status != TRILITH_OK) return cursor_report(cursor);
+    bool is_added = add_sum(records, strbuf_bytes(&folder), sum, false) &&
+                    add_sum(records, prefix, total, true);
+    return is_added ? TRILITH_OK : TRILITH_ERROR;
 }
 
 int cli_du(struct cli *cli)
 {
-    static struct cli_table table;
-    cli_table_begin(&table, (const char *const[]){"KEYS", "SIZE", "FOLDER"}, 3);
     const struct cli_options *options = cli->options;
-    struct usage usage = {.cli = cli,
-                          .table = &table,
-                          .prefix = bytes_of(cli->args_count > 0 ? cli->args[0] : ""),
-                          .delimiter = bytes_of("/")};
-    if (options->ls.delimiter != NULL)
-        usage.delimiter = bytes_make(options->ls.delimiter, options->ls.delimiter_bytes);
+    const char *prefix = cli->args_count > 0 ? cli->args[0] : "";
+    const struct trilith_scan_options scan = {.prefix = prefix,
+                                              .prefix_bytes = strlen(prefix),
+                                              .keys_only = true,
+                                              .consistency = options->consistency,
+                                              .independent_pages = true};
+    const struct bytes delimiter =
+        options->ls.delimiter != NULL
+            ? bytes_make(options->ls.delimiter, options->ls.delimiter_bytes)
+            : bytes_of("/");
 
-    const struct pages_scan scan = {.options = {.prefix = usage.prefix.data,
-                                                .prefix_bytes = usage.prefix.count,
-                                                .keys_only = true,
-                                                .consistency = options->consistency,
-                                                .independent_pages = true},
-                                    .visit = add_page,
-                                    .context = &usage};
-    int code = pages_visit(cli, &scan, "du");
-    if (code == TRILITH_OK && !(enter_folder(&usage, bytes_make(NULL, 0)) &&
-                                print_sum(&usage, usage.prefix, usage.total, true)))
-        code = TRILITH_ERROR;
-    if (code == TRILITH_OK && cli->format == CLI_FORMAT_TABLE) cli_table_print(&table);
-    strbuf_clear(&usage.folder);
-    return code;
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor = cursor_open(cli, &scan);
+    struct records records = records_begin(cli->format, columns);
+    return records_end(&records, add_sums(&records, &cursor, delimiter));
 }

@@ -6,7 +6,8 @@
 #include <string.h>
 #include <strings.h>
 
-#include "../common/cli.h"
+#include "../common/records.h"
+#include "../common/report.h"
 #include "revision.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/base64.h"
@@ -48,20 +49,6 @@ static json_t *text_or_base64(const uint8_t *data, size_t bytes, bool is_plain)
     return is_plain ? json_stringn((const char *)data, bytes) : base64_string(data, bytes);
 }
 
-static int print_json(json_t *taken)
-{
-    char *text = taken != NULL ? json_dumps(taken, JSON_COMPACT) : NULL;
-    json_decref(taken);
-    if (text == NULL) {
-        (void)fprintf(stderr, "trilith: the response cannot be shown as JSON\n");
-        return TRILITH_ERROR;
-    }
-    cli_write_json(text);
-    (void)putchar('\n');
-    free(text);
-    return TRILITH_OK;
-}
-
 /* Adds the response's TTL and lease to the JSON object, and returns the object, which may be
  * NULL. */
 static json_t *add_expiry(const struct trilith_response *response, json_t *object)
@@ -86,14 +73,17 @@ static int print_value(const struct cli *cli, const char *key,
     }
     if (cli->format == CLI_FORMAT_JSON) {
         bool is_key_plain = is_text((const uint8_t *)key, strlen(key));
-        return print_json(add_expiry(
+        [[gnu::cleanup(json_decrefp)]] json_t *item = add_expiry(
             response,
             json_pack("{s:o, s:s*, s:o, s:s, s:I, s:s}", "key",
                       text_or_base64((const uint8_t *)key, strlen(key), is_key_plain),
                       "key_encoding", is_key_plain ? NULL : "base64", "value",
                       text_or_base64(body, response->body_bytes, is_plain), "encoding",
                       is_plain ? "utf-8" : "base64", "revision", (json_int_t)response->revision,
-                      "content_type", response->content_type)));
+                      "content_type", response->content_type));
+        if (item == NULL) return report_exit(TRILITH_ERROR, "the response cannot be shown as JSON");
+        cli_print_json_line(item);
+        return TRILITH_OK;
     }
 
     if (is_plain) {
@@ -119,79 +109,54 @@ enum trilith_status cli_read_key(const struct cli *cli, const void *key, size_t 
 
 int cli_get(struct cli *cli)
 {
-    struct trilith_response response;
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
     const char *key = cli->args[0];
     enum trilith_status status = cli_read_key(cli, key, strlen(key), &response);
-    int code = status == TRILITH_OK ? print_value(cli, key, &response)
-                                    : cli_report(&response, status, key);
-    trilith_response_clear(&response);
-    return code;
+    return status == TRILITH_OK ? print_value(cli, key, &response)
+                                : cli_report(&response, status, key);
 }
 
 int cli_checkpoint(struct cli *cli)
 {
-    struct trilith_response response;
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
     char position[TRILITH_POSITION_BYTES];
     enum trilith_status status = trilith_checkpoint(cli->client, position, &response);
-    int code = TRILITH_OK;
-    if (status != TRILITH_OK) {
-        code = cli_report(&response, status, "checkpoint");
-    } else if (cli->format == CLI_FORMAT_JSON) {
-        code = print_json(json_pack("{s:s}", "position", position));
-    } else {
-        print_plain((const uint8_t *)position, strlen(position));
-    }
-    trilith_response_clear(&response);
-    return code;
-}
+    if (status != TRILITH_OK) return cli_report(&response, status, "checkpoint");
 
-/* Prints the result of a write: the server's JSON, a table, or in raw format one number. That
- * number is the field `number_name`, or the revision if `number_name` is NULL. */
-static int print_write(const struct cli *cli, const char *key,
-                       const struct trilith_response *response, const char *number_name)
-{
-    if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json_body(response);
-        return TRILITH_OK;
-    }
-
-    int code;
-    json_t *root = cli_parse_or_report(response, TRILITH_OK, key, &code);
-    if (root == NULL) return code;
-
-    if (cli->format == CLI_FORMAT_RAW) {
-        const char *name = number_name != NULL ? number_name : "revision";
-        (void)printf("%lld\n", cli_json_integer(root, name));
-    } else {
-        static struct cli_table table;
-        cli_table_set(&table, 0, 0, "KEY");
-        cli_table_set(&table, 0, 1, "REVISION");
-        cli_table_set(&table, 0, 2, "OUTCOME");
-        cli_table_set_bytes(&table, 1, 0, key, strlen(key));
-        cli_table_set(&table, 1, 1, "%lld", cli_json_integer(root, "revision"));
-        if (number_name != NULL) {
-            cli_table_set(&table, 1, 2, "%s %lld", number_name,
-                          cli_json_integer(root, number_name));
-        } else {
-            bool is_deletion = json_is_true(json_object_get(root, "deleted"));
-            const char *outcome = response->http_status == 201 ? "created" : "replaced";
-            if (json_object_get(root, "replaced") == NULL) outcome = "touched";
-            cli_table_set(&table, 1, 2, "%s", is_deletion ? "deleted" : outcome);
-        }
-        cli_table_print(&table);
-    }
-    json_decref(root);
+    [[gnu::cleanup(json_decrefp)]] json_t *result = json_pack("{s:s}", "position", position);
+    utf8_mask_unprintable(position);
+    records_print_result(cli->format, result, NULL, "%s", position);
     return TRILITH_OK;
 }
 
+/* Shows the number that is the member, or else what the write has done. */
+static void show_outcome(struct strbuf *cell, const json_t *row, const char *member)
+{
+    const json_t *replaced = json_object_get(row, "replaced");
+    if (member != NULL) {
+        strbuf_printf(cell, "%s %lld", member, cli_json_integer(row, member));
+    } else if (json_is_true(json_object_get(row, "deleted"))) {
+        strbuf_add(cell, bytes_of("deleted"));
+    } else if (replaced == NULL) {
+        strbuf_add(cell, bytes_of("touched"));
+    } else {
+        strbuf_add(cell, bytes_of(json_is_true(replaced) ? "replaced" : "created"));
+    }
+}
+
+/* Prints the result of a write, and clears the response. Raw output is the member `number_name`, or
+ * the revision if that is NULL. */
 static int finish_write(const struct cli *cli, enum trilith_status status,
                         struct trilith_response *response, const char *number_name)
 {
-    const char *key = cli->args[0];
-    int code = status == TRILITH_OK ? print_write(cli, key, response, number_name)
-                                    : cli_report(response, status, key);
-    trilith_response_clear(response);
-    return code;
+    const struct column columns[] = {
+        {"KEY", .member = "key"},
+        {"REVISION", "revision", .is_raw = number_name == NULL},
+        {"OUTCOME", number_name, .is_raw = number_name != NULL, .show = show_outcome},
+        {}};
+    int code;
+    json_t *root = cli_take_page(response, status, cli->args[0], &code);
+    return root != NULL ? records_print_one(cli->format, columns, root) : code;
 }
 
 /* Reads the value from the second argument, or from standard input if that is "-" or missing.
@@ -289,8 +254,7 @@ static bool confirm_all(const struct cli *cli)
 {
     const char *endpoint = trilith_client_endpoint(cli->client);
     if (cli_confirm(cli, "Delete all keys of the cluster at %s?", endpoint)) return true;
-    (void)fputs("trilith: delete: nothing was deleted\n", stderr);
-    return false;
+    return report_error("nothing was deleted");
 }
 
 int cli_delete_range(struct cli *cli)
@@ -298,8 +262,7 @@ int cli_delete_range(struct cli *cli)
     const struct trilith_range range = cli_range(cli);
     const char *mistake = check_range(cli, &range);
     if (mistake != NULL) {
-        (void)fprintf(stderr, "trilith: delete: %s\n", mistake);
-        return TRILITH_USAGE;
+        return report_exit(TRILITH_USAGE, "%s", mistake);
     }
     if (cli->options->is_all && !confirm_all(cli)) return TRILITH_ERROR;
 
@@ -307,23 +270,17 @@ int cli_delete_range(struct cli *cli)
     enum trilith_status status = trilith_delete_range(
         cli->client, cli->options->is_all ? NULL : &range, &cli->options->write, &response);
     int code;
-    json_t *root = cli_take_page(&response, status, "delete", &code);
+    [[gnu::cleanup(json_decrefp)]] json_t *root = cli_take_page(&response, status, "delete", &code);
     if (status == TRILITH_UNKNOWN) {
-        (void)fprintf(stderr, "trilith: delete: some of the keys may have been deleted; repeat the "
-                              "command, with a longer --timeout if the range is large\n");
+        (void)report_error("some of the keys may have been deleted; repeat the command, with a "
+                           "longer --timeout if the range is large");
     }
     if (root == NULL) return code;
 
-    if (cli->format == CLI_FORMAT_JSON) return print_json(root);
     unsigned long long count = cli_json_number(root, "deleted");
-    if (cli->format == CLI_FORMAT_RAW) {
-        (void)printf("%llu\n", count);
-    } else {
-        bool had_steps = count > 1 && json_is_false(json_object_get(root, "atomic"));
-        (void)printf("Deleted %llu key%s.%s\n", count, count == 1 ? "" : "s",
-                     had_steps ? " The deletion was not atomic." : "");
-    }
-    json_decref(root);
+    bool had_steps = count > 1 && json_is_false(json_object_get(root, "atomic"));
+    records_print_result(cli->format, root, "deleted", "Deleted %llu key%s.%s", count,
+                         count == 1 ? "" : "s", had_steps ? " The deletion was not atomic." : "");
     return code;
 }
 

@@ -7,42 +7,31 @@
 #include <string.h>
 #include <time.h>
 
-#include "../common/cli.h"
+#include "../common/records.h"
+#include "../common/report.h"
 #include "trilith/base/decimal.h"
 
 #define PAUSE_MS 100u
 
-/* Prints the response as JSON, as a table, or in raw format only its member `raw_name`. */
+static const struct column granted[] = {
+    {"LEASE", "lease", .is_raw = true}, {"TTL", .member = "ttl"}, {}};
+static const struct column renewed[] = {
+    {"LEASE", .member = "lease"}, {"TTL", "ttl", .is_raw = true}, {}};
+static const struct column revoked[] = {
+    {"LEASE", .member = "lease"}, {"DELETED", "deleted", .is_raw = true}, {}};
+
 static int finish(const struct cli *cli, enum trilith_status status,
-                  struct trilith_response *response, const char *raw_name)
+                  struct trilith_response *response, const struct column *columns)
 {
     int code;
     json_t *root = cli_take_page(response, status, "lease", &code);
-    if (root == NULL) return code;
-
-    bool is_revoked = json_object_get(root, "deleted") != NULL;
-    unsigned long long number = cli_json_number(root, is_revoked ? "deleted" : "ttl");
-    if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json_line(root);
-    } else if (cli->format == CLI_FORMAT_TABLE) {
-        static struct cli_table table;
-        cli_table_begin(&table, (const char *const[]){"LEASE", is_revoked ? "DELETED" : "TTL"}, 2);
-        cli_table_set(&table, 1, 0, "%s", cli_json_text(root, "lease"));
-        cli_table_set(&table, 1, 1, "%llu", number);
-        cli_table_print(&table);
-    } else if (json_is_string(json_object_get(root, raw_name))) {
-        (void)puts(cli_json_text(root, raw_name));
-    } else {
-        (void)printf("%llu\n", number);
-    }
-    json_decref(root);
-    return code;
+    return root != NULL ? records_print_one(cli->format, columns, root) : code;
 }
 
 static int renew(struct cli *cli, uint64_t lease)
 {
     struct trilith_response response;
-    return finish(cli, trilith_lease_renew(cli->client, lease, 0, &response), &response, "ttl");
+    return finish(cli, trilith_lease_renew(cli->client, lease, 0, &response), &response, renewed);
 }
 
 static int revoke_lease(struct cli *cli, uint64_t lease)
@@ -50,7 +39,7 @@ static int revoke_lease(struct cli *cli, uint64_t lease)
     struct trilith_response response;
     enum trilith_status status =
         trilith_lease_revoke(cli->client, lease, &cli->options->write, &response);
-    return finish(cli, status, &response, "deleted");
+    return finish(cli, status, &response, revoked);
 }
 
 /* ---- keep ---- */
@@ -90,7 +79,7 @@ static int keep(struct cli *cli, uint64_t lease)
             sleep_until(cli, sent_ms + (uint64_t)ttl_s * 1000u / 3);
         } else if (is_outage && ttl_s != 0) {
             if (!is_waiting && !is_stopped(cli)) {
-                (void)fprintf(stderr, "trilith: lease: %s; still trying\n", response.message);
+                (void)report_error("%s; still trying", response.message);
             }
             sleep_until(cli, trilith_lock_clock_ms() + PAUSE_MS);
         } else {
@@ -112,43 +101,39 @@ static void print_plain_key(const json_t *item)
     for (size_t at = 0; at < key.count && key.is_text; at++) {
         (void)putchar(cli_plain_byte(key.data, key.count, at));
     }
+    (void)putchar('\n');
     free(key.data);
 }
 
-/* Prints one line for each key, and returns the exit code. */
-static int print_keys(const struct cli *cli, const json_t *keys)
+static void show_count(struct strbuf *cell, const json_t *row, const char *member)
 {
-    for (size_t i = 0; i < json_array_size(keys); i++) {
-        if (cli->format != CLI_FORMAT_RAW) {
-            print_plain_key(json_array_get(keys, i));
-        } else if (!cli_print_raw_key(json_array_get(keys, i), "lease")) {
-            return TRILITH_ERROR;
-        }
-        (void)putchar('\n');
-    }
-    return TRILITH_OK;
+    strbuf_printf(cell, "%zu", json_array_size(json_object_get(row, member)));
 }
 
 static int print_lease(const struct cli *cli, json_t *root)
 {
-    const json_t *keys = json_object_get(root, "keys");
-    if (cli->format == CLI_FORMAT_JSON) {
-        (void)json_object_del(root, "next");
-        (void)json_object_del(root, "next_encoding");
-        cli_print_json_line(root);
-        return TRILITH_OK;
-    }
+    static const struct column columns[] = {{"LEASE", .member = "lease"},
+                                            {"TTL", .member = "ttl"},
+                                            {"REMAINING", .member = "remaining"},
+                                            {"KEYS", "keys", .show = show_count},
+                                            {}};
+    static const struct column key_columns[] = {{"KEY", "key", .is_raw = true}, {}};
+    (void)json_object_del(root, "next");
+    (void)json_object_del(root, "next_encoding");
+    if (cli->format != CLI_FORMAT_RAW)
+        (void)records_print_one(cli->format, columns, json_incref(root));
 
-    if (cli->format == CLI_FORMAT_TABLE) {
-        static struct cli_table table;
-        cli_table_begin(&table, (const char *const[]){"LEASE", "TTL", "REMAINING", "KEYS"}, 4);
-        cli_table_set(&table, 1, 0, "%s", cli_json_text(root, "lease"));
-        cli_table_set(&table, 1, 1, "%llu", cli_json_number(root, "ttl"));
-        cli_table_set(&table, 1, 2, "%llu", cli_json_number(root, "remaining"));
-        cli_table_set(&table, 1, 3, "%zu", json_array_size(keys));
-        cli_table_print(&table);
+    /* A table would cut the keys. */
+    const json_t *keys = json_object_get(root, "keys");
+    int code = TRILITH_OK;
+    for (size_t i = 0; i < json_array_size(keys) && code == TRILITH_OK; i++) {
+        json_t *key = json_array_get(keys, i);
+        if (cli->format == CLI_FORMAT_TABLE) print_plain_key(key);
+        if (cli->format != CLI_FORMAT_RAW) continue;
+        struct records records = records_begin(cli->format, key_columns);
+        if (!records_add(&records, json_incref(key))) code = TRILITH_ERROR;
     }
-    return print_keys(cli, keys);
+    return code;
 }
 
 /* Prints a lease and its keys, after merging the keys of all pages into the first page. */
@@ -180,27 +165,18 @@ static int show(struct cli *cli, uint64_t lease)
 
 /* ---- list ---- */
 
-static void print_listed(const struct cli *cli, const json_t *lease, struct cli_table *table)
+static void show_tagged(struct strbuf *cell, const json_t *row, const char *member)
 {
-    if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json_line(lease);
-    } else if (cli->format != CLI_FORMAT_TABLE) {
-        (void)puts(cli_json_text(lease, "lease"));
-    } else {
-        uint32_t row = cli_table_next_row(table);
-        cli_table_set(table, row, 0, "%s", cli_json_text(lease, "lease"));
-        cli_table_set(table, row, 1, "%llu", cli_json_number(lease, "ttl"));
-        cli_table_set(table, row, 2, "%llu", cli_json_number(lease, "remaining"));
-        cli_table_set(table, row, 3, "%s", cli_json_number(lease, "tablet") != 0 ? "yes" : "no");
-        cli_table_set(table, row, 4, "%s", cli_json_text(lease, "owner"));
-    }
+    strbuf_add(cell, bytes_of(cli_json_number(row, member) != 0 ? "yes" : "no"));
 }
 
 static int list(struct cli *cli)
 {
-    static struct cli_table table;
-    cli_table_begin(&table, (const char *const[]){"LEASE", "TTL", "REMAINING", "TAGGED", "OWNER"},
-                    5);
+    static const struct column columns[] = {
+        {"LEASE", "lease", .is_raw = true},   {"TTL", .member = "ttl"},
+        {"REMAINING", .member = "remaining"}, {"TAGGED", "tablet", .show = show_tagged},
+        {"OWNER", .member = "owner"},         {}};
+    struct records records = records_begin(cli->format, columns);
     char path[64] = "/v1/leases";
     for (bool has_next = true; has_next;) {
         struct trilith_response response;
@@ -209,17 +185,16 @@ static int list(struct cli *cli)
         int code;
         json_t *page = cli_parse_or_report(&response, status, "lease", &code);
         trilith_response_clear(&response);
-        if (page == NULL) return code;
+        if (page == NULL) return records_end(&records, code);
 
         const json_t *leases = json_object_get(page, "leases");
         for (size_t i = 0; i < json_array_size(leases); i++)
-            print_listed(cli, json_array_get(leases, i), &table);
+            (void)records_add(&records, json_incref(json_array_get(leases, i)));
         has_next = json_is_string(json_object_get(page, "next"));
         (void)snprintf(path, sizeof path, "/v1/leases?after=%.20s", cli_json_text(page, "next"));
         json_decref(page);
     }
-    if (cli->format == CLI_FORMAT_TABLE) cli_table_print(&table);
-    return TRILITH_OK;
+    return records_end(&records, TRILITH_OK);
 }
 
 int cli_lease(struct cli *cli)
@@ -230,15 +205,14 @@ int cli_lease(struct cli *cli)
         enum trilith_status status = trilith_lease_grant_tagged(
             cli->client, cli->options->write.ttl_s, cli->options->lease.tag,
             cli->options->lease.tag_bytes, &cli->options->write, &response);
-        return finish(cli, status, &response, "lease");
+        return finish(cli, status, &response, granted);
     }
     if (strcmp(action, "list") == 0) return list(cli);
 
     uint64_t lease;
     if (!parse_u64_between(bytes_of(cli->args[1]), 1, INT64_MAX, &lease)) {
-        (void)fprintf(stderr,
-                      "trilith: lease: an id is a number from 1 to %" PRId64 ", not \"%s\"\n",
-                      INT64_MAX, cli->args[1]);
+        (void)report_error("an id is a number from 1 to %" PRId64 ", not \"%s\"", INT64_MAX,
+                           cli->args[1]);
         return TRILITH_USAGE;
     }
 

@@ -12,6 +12,7 @@
 #include "../common/cli.h"
 #include "lock_guard.h"
 
+#include "../common/report.h"
 #include "trilith/base/assert.h"
 #include "trilith/client/client_waiting.h"
 
@@ -79,8 +80,8 @@ static bool is_stopped(void *context)
 
 static void on_permanent_key(void)
 {
-    (void)fprintf(stderr, "trilith: lock: waiting until the key is deleted; it holds data without "
-                          "a TTL or lease, and a lock needs a key of its own\n");
+    (void)report_error("waiting until the key is deleted; it holds data without a TTL or lease, "
+                       "and a lock needs a key of its own");
 }
 
 /* Waits for the lock and returns an exit code. Reports any error, unless a signal ended the
@@ -99,7 +100,7 @@ static int acquire(struct holder *holder)
                          !cli_is_denied(&response);
         bool is_over = !is_outage || !waits || is_stopped(holder);
         if (!is_over && !is_waiting) {
-            (void)fprintf(stderr, "trilith: lock: %s; still trying\n", response.message);
+            (void)report_error("%s; still trying", response.message);
         } else if (is_over && status != TRILITH_OK && !guard_has_ended(&guard)) {
             /* An unknown outcome concerns only the key. The command was certainly not executed. */
             if (is_outage) status = TRILITH_UNAVAILABLE;
@@ -145,7 +146,7 @@ static void hold(struct holder *holder)
             /* Another client may hold the lock already, so the command gets no time to clean up. */
             guard_signal(&guard, SIGKILL);
         } else if (!is_failing && !guard_has_ended(&guard)) {
-            (void)fprintf(stderr, "trilith: lock: a renewal has failed: %s\n", response.message);
+            (void)report_error("a renewal has failed: %s", response.message);
         }
         is_failing = status != TRILITH_OK;
         trilith_response_clear(&response);
@@ -158,11 +159,9 @@ static void release(struct holder *holder)
     enum trilith_status status =
         trilith_lock_release(holder->cli->client, &holder->lock, &response);
     if (status == TRILITH_CONDITION_FAILED) {
-        (void)fprintf(stderr, "trilith: lock: the lock was lost before it could be released\n");
+        (void)report_error("the lock was lost before it could be released");
     } else if (status != TRILITH_OK) {
-        (void)fprintf(stderr,
-                      "trilith: lock: the release has failed, so the lock will expire: %s\n",
-                      response.message);
+        (void)report_error("the release has failed, so the lock will expire: %s", response.message);
     }
     trilith_response_clear(&response);
 }
@@ -171,8 +170,8 @@ static void print_report(const struct holder *holder, const struct guard_report 
 {
     const char *message = NULL;
     if (report->exec_errno != 0) {
-        (void)fprintf(stderr, "trilith: lock: %s: %s\n", holder->cli->options->program[0],
-                      strerror(report->exec_errno));
+        (void)report_error("%s: %s", holder->cli->options->program[0],
+                           strerror(report->exec_errno));
     } else if (report->has_died) {
         message = "the guard process was killed, and the command with it";
     } else if (holder->is_lost) {
@@ -180,7 +179,7 @@ static void print_report(const struct holder *holder, const struct guard_report 
     } else if (report->is_overdue) {
         message = "the lock was not renewed in time, so the command was ended";
     }
-    if (message != NULL) (void)fprintf(stderr, "trilith: lock: %s\n", message);
+    if (message != NULL) (void)report_error("%s", message);
 }
 
 int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes)
@@ -192,8 +191,7 @@ int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes)
         .wait_until_ms = cli->has_timeout ? trilith_lock_clock_ms() + cli->timeout_ms : UINT64_MAX};
     /* Start the guard first, so that it is not forked while resolver threads are running. */
     if (!guard_begin(&guard, cli->options->program, ttl_s)) {
-        (void)fprintf(stderr, "trilith: lock: no process can be started: %s\n", strerror(errno));
-        return TRILITH_ERROR;
+        return report_exit(TRILITH_ERROR, "no process can be started: %s", strerror(errno));
     }
 
     catch_signals();

@@ -9,14 +9,13 @@
 #ifndef TRILITH_PREFIX_H
 #define TRILITH_PREFIX_H
 
-#include "../common/cli.h"
-#include "trilith/base/strbuf.h"
+#include "../common/cursor.h"
 
 #define PREFIX_MARKER ".trilith-sync" /* the last part of a marker's key */
 #define PREFIX_EMPTY_FORMAT \
     "%s has no keys, or only keys that expire; check the prefix, or pass --allow-empty"
 
-/* A key of a prefix. Its bytes are borrowed until the visitor returns. */
+/* A key of a prefix. Its bytes are borrowed until the next key is read. */
 struct prefix_item {
     struct bytes name; /* the key without the prefix */
     struct bytes value;
@@ -25,9 +24,6 @@ struct prefix_item {
     bool is_expiring; /* true if the key has a TTL or a lease, which an event cannot rule out */
     bool is_deleted;  /* true for the event of a deletion */
 };
-
-/* Returns false to end the read, after it has printed an error. */
-typedef bool prefix_visitor(void *context, const struct prefix_item *item);
 
 /* Checks that a prefix is not empty, and ends with a slash. Returns false after it has printed an
  * error. */
@@ -43,21 +39,14 @@ bool prefix_is_folder(const struct prefix_item *item);
 /* Appends a key to a message, in quotes and with escapes for its control characters. */
 void prefix_quote_key(const char *prefix, struct bytes name, struct strbuf *out);
 
-/* Visits the keys of one linearizable state in order, including the markers. Returns an exit code,
- * and has printed the reason for a failure. */
-int prefix_read(const struct cli *cli, const char *prefix, prefix_visitor *visit, void *context);
-
-/* Does the same as prefix_read(), but leaves a failure to the caller, as pages_try_visit() does.
+/* Opens a cursor for one linearizable state of the prefix, which the cursor borrows.
  *
- * at  the position of the state, or NULL for the present. The response then has the position; but
+ * at  the position of the state, or NULL for the present. The cursor then gets the position; but
  *     if the prefix has a tag, that is the position of one tablet, at which no watch can begin. */
-enum trilith_status prefix_try_read(const struct cli *cli, const char *prefix, const char *at,
-                                    prefix_visitor *visit, void *context,
-                                    struct trilith_response *out_response);
-
-/* Visits the events in a line of a watch of the prefix. Returns false if the line is malformed, or
- * if the visitor has returned false. */
-bool prefix_visit_events(const char *prefix, const struct trilith_watch_line *line,
-                         prefix_visitor *visit, void *context);
+struct cursor prefix_open(const struct cli *cli, const char *prefix, const char *at);
+/* Reads the next key like keys_next(). The markers are included. */
+bool prefix_next(struct cursor *cursor, struct prefix_item *out_item);
+/* Prints the reason if the read has failed. Returns an exit code. */
+int prefix_report(const struct cursor *cursor);
 
 #endif

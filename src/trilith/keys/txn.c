@@ -5,66 +5,64 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "../common/cli.h"
+#include "../common/records.h"
 #include "../common/report.h"
 #include "trilith/base/utf8.h"
 
-static const char *outcome_of(const json_t *result, char *out_text, size_t text_bytes)
+static void show_outcome(struct strbuf *cell, const json_t *row, const char *)
 {
-    const json_t *value = json_object_get(result, "value");
-    const json_t *length = json_object_get(result, "length");
-
-    if (json_is_false(json_object_get(result, "exists")) ||
-        json_is_false(json_object_get(result, "deleted"))) {
-        return "absent";
-    }
-    if (json_is_true(json_object_get(result, "deleted"))) {
-        return "deleted";
-    }
-
-    if (json_is_integer(value)) {
-        (void)snprintf(out_text, text_bytes, "value %lld", (long long)json_integer_value(value));
-    } else if (json_is_integer(length)) {
-        (void)snprintf(out_text, text_bytes, "length %lld", (long long)json_integer_value(length));
-    } else if (strcmp(cli_json_text(result, "op"), "get") == 0) {
-        return "found";
+    const json_t *deleted = json_object_get(row, "deleted");
+    const char *number = json_is_integer(json_object_get(row, "value")) ? "value" : "length";
+    if (json_is_false(json_object_get(row, "exists")) || json_is_boolean(deleted)) {
+        strbuf_add(cell, bytes_of(json_is_true(deleted) ? "deleted" : "absent"));
+    } else if (json_is_integer(json_object_get(row, number))) {
+        strbuf_printf(cell, "%s %lld", number, cli_json_integer(row, number));
+    } else if (strcmp(cli_json_text(row, "op"), "get") == 0) {
+        strbuf_add(cell, bytes_of("found"));
     } else {
-        return json_is_true(json_object_get(result, "replaced")) ? "replaced" : "created";
+        bool is_replaced = json_is_true(json_object_get(row, "replaced"));
+        strbuf_add(cell, bytes_of(is_replaced ? "replaced" : "created"));
     }
-    return out_text;
+}
+
+/* Shows the revision, which is null if a retry has lost it, and absent for an absent key. */
+static void show_revision(struct strbuf *cell, const json_t *row, const char *member)
+{
+    if (json_is_null(json_object_get(row, member))) {
+        strbuf_add(cell, bytes_of("unknown"));
+    } else {
+        strbuf_printf(cell, "%lld", cli_json_integer(row, member));
+    }
+}
+
+static void show_json(struct strbuf *cell, const json_t *row, const char *member)
+{
+    char *json = json_dumps(json_object_get(row, member), JSON_ENCODE_ANY);
+    if (json != NULL) strbuf_add(cell, bytes_of(json));
+    free(json);
+}
+
+/* Shows the value that a get has read, but not the number of an increment. */
+static void show_read(struct strbuf *cell, const json_t *row, const char *member)
+{
+    const json_t *value = json_object_get(row, member);
+    if (json_is_string(value))
+        strbuf_add(cell, bytes_make(json_string_value(value), json_string_length(value)));
 }
 
 static void print_table(const json_t *root)
 {
-    static const char *const heads[] = {"OP", "REVISION", "OUTCOME", "KEY", "VALUE"};
-    static struct cli_table table;
-    cli_table_begin(&table, heads, sizeof heads / sizeof heads[0]);
-
-    size_t i;
-    json_t *result;
-    json_array_foreach(json_object_get(root, "results"), i, result)
-    {
-        if (table.rows_count == CLI_TABLE_ROWS_MAX) {
-            cli_table_print(&table);
-            table.rows_count = 0; /* the next portion keeps the widths, and sets every cell */
-        }
-
-        char text[CLI_TABLE_CELL_BYTES_MAX];
-        uint32_t row = table.rows_count;
-        const char *op = cli_json_text(result, "op");
-        cli_table_set_bytes(&table, row, 0, op, strlen(op));
-        const json_t *revision = json_object_get(result, "revision");
-        cli_table_set(&table, row, 1, "%lld", (long long)json_integer_value(revision));
-        if (json_is_null(revision)) cli_table_set(&table, row, 1, "unknown");
-        cli_table_set(&table, row, 2, "%s", outcome_of(result, text, sizeof text));
-        char *key = json_dumps(json_object_get(result, "key"), JSON_ENCODE_ANY);
-        if (key != NULL) cli_table_set_bytes(&table, row, 3, key, strlen(key));
-        free(key);
-        /* The value that a get has read. The table cell shows only its beginning. */
-        const json_t *value = json_object_get(result, "value");
-        cli_table_set_bytes(&table, row, 4, json_string_value(value), json_string_length(value));
-    }
-    cli_table_print(&table);
+    static const struct column columns[] = {{"OP", .member = "op"},
+                                            {"REVISION", "revision", .show = show_revision},
+                                            {"OUTCOME", .show = show_outcome},
+                                            {"KEY", "key", .show = show_json},
+                                            {"VALUE", "value", .show = show_read},
+                                            {}};
+    struct records records = records_begin(CLI_FORMAT_TABLE, columns);
+    const json_t *results = json_object_get(root, "results");
+    for (size_t i = 0; i < json_array_size(results); i++)
+        (void)records_add(&records, json_incref(json_array_get(results, i)));
+    (void)records_end(&records, TRILITH_OK);
 
     bool has_succeeded = json_is_true(json_object_get(root, "succeeded"));
     long long revision = json_integer_value(json_object_get(root, "revision"));
@@ -81,8 +79,7 @@ static int print_response(const struct cli *cli, const struct trilith_response *
     }
     json_t *root = cli_parse_items(response);
     if (root == NULL) {
-        (void)fprintf(stderr, "trilith: txn: the response is not JSON\n");
-        return TRILITH_ERROR;
+        return report_exit(TRILITH_ERROR, "the response is not JSON");
     }
     print_table(root);
     json_decref(root);
@@ -113,8 +110,7 @@ int cli_txn(struct cli *cli)
     const char *error = utf8_begin_file(&text);
     if (error != NULL) {
         free(json);
-        (void)report_error("%s", error);
-        return TRILITH_ERROR;
+        return report_exit(TRILITH_ERROR, "%s", error);
     }
 
     struct trilith_response response;

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "../common/report.h"
 #include "../common/cli.h"
 
 struct watcher {
@@ -53,7 +54,7 @@ int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes)
     enum trilith_status status = trilith_watch(cli->client, &options, &response);
     while (must_wait(cli, &watcher, status, &response)) {
         if (!watcher.is_waiting) {
-            (void)fprintf(stderr, "trilith: watch: %s; still trying\n", response.message);
+            (void)report_error("%s; still trying", response.message);
         }
         watcher.is_waiting = true;
         trilith_response_clear(&response);

@@ -3,6 +3,7 @@
 #include <jansson.h>
 #include <stdio.h>
 
+#include "../common/cursor.h"
 #include "shell.h"
 
 #define TIMEOUT_MS 1000u /* short, because the user is waiting after pressing Tab */
@@ -99,17 +100,6 @@ static bool find_prefix(struct bytes word, bool is_bare, struct strbuf *out_pref
     return is_ok;
 }
 
-static void add_keys(const json_t *page, struct shell_candidates *candidates)
-{
-    size_t i;
-    json_t *item;
-    json_array_foreach(json_object_get(page, "items"), i, item)
-    {
-        if (candidates->count == SHELL_CANDIDATES_MAX) return;
-        cli_key_literal(item, &candidates->texts[candidates->count++]);
-    }
-}
-
 static void find_keys(const struct shell *shell, struct bytes word, bool is_bare,
                       struct shell_candidates *candidates)
 {
@@ -119,17 +109,17 @@ static void find_keys(const struct shell *shell, struct bytes word, bool is_bare
     if (client != NULL && find_prefix(word, is_bare, &prefix)) {
         const struct trilith_scan_options options = {.prefix = prefix.data,
                                                      .prefix_bytes = prefix.count,
-                                                     .limit = SHELL_CANDIDATES_MAX,
                                                      .keys_only = true,
                                                      .consistency = "local"};
-
-        struct trilith_response response;
-        if (trilith_scan(client, &options, &response) == TRILITH_OK && response.body != NULL) {
-            json_t *page = cli_parse_items(&response);
-            add_keys(page, candidates);
-            json_decref(page);
-        }
-        trilith_response_clear(&response);
+        [[gnu::cleanup(cursor_close)]] struct cursor cursor =
+            cursor_open(&shell->session, &options);
+        cursor.client = client;
+        cursor.limit = SHELL_CANDIDATES_MAX;
+        cursor.retry_ms = 0;
+        for (const struct trilith_item *item;
+             candidates->count < SHELL_CANDIDATES_MAX && keys_next(&cursor, &item);)
+            literal_of_key(bytes_make(item->key, item->key_bytes),
+                           &candidates->texts[candidates->count++]);
     }
 
     trilith_client_destroy(client);

@@ -125,17 +125,15 @@ static bool merge_key(struct merge *merge, struct buf *key, const struct prefix_
     return merge_add_change(merge, deletion, item);
 }
 
-static bool digest_item(void *context, const struct prefix_item *item)
+static void digest_item(struct hash128 *digest, const struct prefix_item *item)
 {
     const struct bytes parts[] = {bytes_make(&item->revision, sizeof item->revision), item->name};
     if (!item->is_expiring && !prefix_is_marker(item->name))
-        digest_add(context, hash_parts(parts, TL_COUNT_OF(parts)));
-    return true;
+        digest_add(digest, hash_parts(parts, TL_COUNT_OF(parts)));
 }
 
-static bool merge_item(void *context, const struct prefix_item *item)
+static bool merge_item(struct merge *merge, const struct prefix_item *item)
 {
-    struct merge *merge = context;
     struct sync_plan *plan = merge->plan;
     struct buf *key = sync_key_of(bytes_of(plan->prefix), item->name);
     if (prefix_is_marker(item->name)) {
@@ -144,7 +142,8 @@ static bool merge_item(void *context, const struct prefix_item *item)
         return true;
     }
 
-    bool is_ok = digest_item(&plan->digest, item) && merge_key(merge, key, item);
+    digest_item(&plan->digest, item);
+    bool is_ok = merge_key(merge, key, item);
     buf_release(key);
     return is_ok;
 }
@@ -173,7 +172,11 @@ int sync_plan_make(const struct cli *cli, struct sync_entries *entries, struct s
     *out_plan = (struct sync_plan){.cli = cli, .prefix = entries->prefix};
     out_plan->marker = sync_key_of(bytes_of(entries->prefix), bytes_of(PREFIX_MARKER));
     struct merge merge = {.plan = out_plan, .entries = entries};
-    int code = prefix_read(cli, entries->prefix, merge_item, &merge);
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor = prefix_open(cli, entries->prefix, NULL);
+    bool is_ok = true;
+    for (struct prefix_item item; is_ok && prefix_next(&cursor, &item);)
+        is_ok = merge_item(&merge, &item);
+    int code = is_ok ? prefix_report(&cursor) : TRILITH_ERROR;
 
     while (code == TRILITH_OK && merge.next < entries->count) {
         if (!merge_compare(&merge, &entries->all[merge.next++], NULL)) code = TRILITH_ERROR;
@@ -201,8 +204,10 @@ void sync_plan_clear(struct sync_plan *plan)
 int sync_plan_verify(const struct sync_plan *plan)
 {
     struct hash128 digest = {};
-    int code = prefix_read(plan->cli, plan->prefix, digest_item, &digest);
-    if (code != TRILITH_OK) return code;
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor =
+        prefix_open(plan->cli, plan->prefix, NULL);
+    for (struct prefix_item item; prefix_next(&cursor, &item);) digest_item(&digest, &item);
+    if (cursor.status != TRILITH_OK) return prefix_report(&cursor);
     return hash_equal(digest, plan->digest) ? TRILITH_OK : TRILITH_CONDITION_FAILED;
 }
 

@@ -7,7 +7,7 @@
 #include <inttypes.h>
 
 #include "../common/report.h"
-#include "../export/import_input.h"
+#include "../import/import_input.h"
 #include "../keys/prefix.h"
 #include "../versions/indexes.h"
 #include "entries.h"

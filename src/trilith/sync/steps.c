@@ -10,19 +10,18 @@
 #include "steps.h"
 
 #include <inttypes.h>
-#include <jansson.h>
+#include <stdlib.h>
 #include <sys/random.h>
 
 #include "../common/report.h"
 #include "../keys/prefix.h"
 #include "../versions/indexes.h"
-#include "trilith/base/alloc.h"
-#include "trilith/base/base64.h"
+#include "trilith/client/client_txn.h"
 #include "trilith/wire/command.h"
 #include "trilith/wire/row.h"
 #include "trilith/wire/txn.h"
 
-/* An upper bound on what the nodes add to a condition, to an operation, and to a transaction. */
+/* An upper bound on what the nodes add to a transaction. */
 #define OVERHEAD_BYTES 20u
 #define HTTP_TOO_LARGE 413
 
@@ -37,56 +36,24 @@ struct writer {
 struct step {
     const struct writer *writer;
     uint32_t first, end; /* the indexes of the step's changes, without `end` */
-    uint32_t conditions_count;
-    size_t bytes;                         /* an upper bound on the size that the nodes count */
-    struct strbuf conditions, operations; /* JSON objects, separated by commas */
+    struct client_txn txn;
 };
 
 /* ---- conditions and operations ---- */
 
-/* Appends a string in base64. The escapes of trilith_txn() can make a value six times as long, and
- * thus exceed the limit of the body. */
-static void add_base64(struct strbuf *json, struct bytes bytes)
-{
-    size_t count = base64_encoded_bytes(bytes.count);
-    char *text = xmalloc(count + 1);
-    base64_encode(bytes, text);
-    strbuf_printf(json, "\"%.*s\"", (int)count, text);
-    free(text);
-}
-
-/* Begins the object of a condition or an operation, and counts it with `data_bytes` of data. */
-static void step_begin_element(struct step *step, struct strbuf *list, struct bytes key,
-                               size_t data_bytes)
-{
-    step->bytes += OVERHEAD_BYTES + key.count + data_bytes;
-    step->conditions_count += list == &step->conditions;
-    strbuf_printf(list, "%s{\"key_encoding\":\"base64\",\"key\":", list->count > 0 ? "," : "");
-    add_base64(list, key);
-}
-
 static void step_compare(struct step *step, struct bytes key, uint64_t revision)
 {
-    step_begin_element(step, &step->conditions, key, 0);
-    strbuf_printf(&step->conditions, ",\"revision\":%" PRIu64 "}",
-                  step->writer->is_trial ? INT64_MAX : revision);
+    const struct trilith_condition condition = {TRILITH_IF_REVISION, key.data, key.count,
+                                                .number =
+                                                    step->writer->is_trial ? INT64_MAX : revision};
+    client_txn_add_condition(&step->txn, &condition);
 }
 
 static void step_put(struct step *step, struct bytes key, struct bytes value, const char *type)
 {
-    struct strbuf *json = &step->operations;
-    step_begin_element(step, json, key, value.count + (type != NULL ? strlen(type) : 0));
-    strbuf_add(json, bytes_of(",\"op\":\"put\",\"encoding\":\"base64\",\"value\":"));
-    add_base64(json, value);
-    if (type != NULL) {
-        json_t *string = json_string(type);
-        char *quoted = json_dumps(string, JSON_ENCODE_ANY);
-        TL_ASSERT(quoted != NULL); /* The plan has checked the type. */
-        strbuf_printf(json, ",\"content_type\":%s", quoted);
-        free(quoted);
-        json_decref(string);
-    }
-    strbuf_add_byte(json, '}');
+    const struct trilith_op put = {TRILITH_OP_PUT, key.data,    key.count,
+                                   value.data,     value.count, .content_type = type};
+    client_txn_add_op(&step->txn, CLIENT_TXN_THEN, &put);
 }
 
 /* Compares and rewrites a marker. A response may lack the new revisions, so a marker that an
@@ -94,15 +61,16 @@ static void step_put(struct step *step, struct bytes key, struct bytes value, co
  * the division into steps does not change while they are written. */
 static void step_mark(struct step *step, struct bytes key, uint64_t revision, bool is_ours)
 {
-    const char *nonce = step->writer->nonce;
-    step->bytes += sizeof step->writer->nonce;
+    const struct bytes nonce = bytes_of(step->writer->nonce);
     if (is_ours) {
-        step_begin_element(step, &step->conditions, key, 0);
-        strbuf_printf(&step->conditions, ",\"value\":\"%s\"}", nonce);
+        const struct trilith_condition condition = {
+            TRILITH_IF_VALUE, key.data, key.count, .value = nonce.data, .value_bytes = nonce.count};
+        client_txn_add_condition(&step->txn, &condition);
     } else {
         step_compare(step, key, revision);
+        step->txn.size.stored_bytes += nonce.count;
     }
-    step_put(step, key, bytes_make(nonce, HASH_TEXT_BYTES - 1), NULL);
+    step_put(step, key, nonce, NULL);
 }
 
 /* Adds the present or the absent markers of the folders between the prefix and a change. The
@@ -139,8 +107,8 @@ static void step_add_change(struct step *step, uint32_t index)
     step_add_inner_markers(step, index, true);
     step_compare(step, key, change->old_revision);
     if (change->action == SYNC_DELETE) {
-        step_begin_element(step, &step->operations, key, 0);
-        strbuf_add(&step->operations, bytes_of(",\"op\":\"delete\"}"));
+        const struct trilith_op deletion = {TRILITH_OP_DELETE, key.data, .key_bytes = key.count};
+        client_txn_add_op(&step->txn, CLIENT_TXN_THEN, &deletion);
     } else {
         step_put(step, key, buf_bytes(change->value), change->content_type);
     }
@@ -157,14 +125,12 @@ static uint32_t step_fill(struct step *step, uint32_t index, uint32_t end,
     bool allows_steps = step->writer->plan->cli->options->config.allows_steps;
     const size_t bytes_max = allows_steps ? TXN_BYTES_MAX : TXN_EXTENDED_BYTES_MAX;
     for (; index < end; index++) {
-        const struct step before = *step;
+        const struct client_txn_size before = step->txn.size, *size = &step->txn.size;
         add(step, index);
-        if (step->conditions_count <= TXN_COMPOUND_LIST_MAX && step->bytes <= bytes_max) continue;
-
-        step->conditions_count = before.conditions_count;
-        step->bytes = before.bytes;
-        strbuf_cut(&step->conditions, before.conditions.count);
-        strbuf_cut(&step->operations, before.operations.count);
+        if (size->counts[CLIENT_TXN_IF] <= TXN_COMPOUND_LIST_MAX &&
+            size->stored_bytes + OVERHEAD_BYTES <= bytes_max)
+            continue;
+        step->txn.size = before;
         break;
     }
     return index;
@@ -173,7 +139,7 @@ static uint32_t step_fill(struct step *step, uint32_t index, uint32_t end,
 /* Returns a step that only rewrites the prefix's own marker. */
 static struct step step_begin(const struct writer *writer, uint32_t first)
 {
-    struct step step = {.writer = writer, .first = first, .end = first, .bytes = OVERHEAD_BYTES};
+    struct step step = {.writer = writer, .first = first, .end = first};
     const struct bytes marker = buf_bytes(writer->plan->marker);
     step_mark(&step, marker, sync_plan_find_marker(writer->plan, marker), writer->has_marked);
     return step;
@@ -190,12 +156,6 @@ static struct step step_make(const struct writer *writer, uint32_t first)
      * to refuse a change. These conditions therefore get only the capacity that is left. */
     (void)step_fill(&step, first, step.end, step_add_absent_markers);
     return step;
-}
-
-static void step_end(struct step *step)
-{
-    strbuf_clear(&step->conditions);
-    strbuf_clear(&step->operations);
 }
 
 /* Adds what a node's refusal of the size lacks: the key with the largest value, and the remedy. */
@@ -219,22 +179,17 @@ static void step_explain_size(const struct step *step, const char *code)
 /* Sends and ends a step. Returns an exit code, and has reported any failure but a conflict. */
 static int step_send(struct step *step)
 {
-    struct strbuf json = {};
-    strbuf_printf(&json, "{\"if\":[%s],\"then\":[%s]}", (const char *)step->conditions.data,
-                  (const char *)step->operations.data);
-
-    struct trilith_response response;
-    enum trilith_status status = trilith_txn_json(
-        step->writer->plan->cli->client, (const char *)json.data, json.count, NULL, &response);
+    char *json = client_txn_finish(&step->txn);
+    TL_ASSERT(json != NULL); /* The plan has checked the content types. */
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
+    enum trilith_status status =
+        trilith_txn_json(step->writer->plan->cli->client, json, strlen(json), NULL, &response);
+    free(json);
     if (status != TRILITH_OK && status != TRILITH_CONDITION_FAILED)
         (void)cli_report(&response, status, report_verb());
     if (strcmp(response.code, "forbidden") == 0)
         (void)report_error("the token must be allowed to write %s", step->writer->plan->prefix);
     if (response.http_status == HTTP_TOO_LARGE) step_explain_size(step, response.code);
-
-    trilith_response_clear(&response);
-    strbuf_clear(&json);
-    step_end(step);
     return (int)status;
 }
 
@@ -242,12 +197,13 @@ static int step_send(struct step *step)
 
 uint32_t sync_steps_count(const struct sync_plan *plan)
 {
-    const struct writer writer = {.plan = plan};
+    struct writer writer = {.plan = plan};
+    hash_format((struct hash128){}, writer.nonce);
     uint32_t count = 0;
     for (uint32_t first = 0; first < plan->changes_count; count++) {
         struct step step = step_make(&writer, first);
         first = step.end;
-        step_end(&step);
+        client_txn_clear(&step.txn);
     }
     return count;
 }

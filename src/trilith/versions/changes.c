@@ -10,6 +10,7 @@
 #include <inttypes.h>
 #include <jansson.h>
 
+#include "../common/records.h"
 #include "../common/report.h"
 #include "../keys/prefix.h"
 #include "indexes.h"
@@ -90,9 +91,8 @@ static void changes_note_displaced(struct changes *changes,
     changes->displaced_key = key_text_of(key);
 }
 
-static void changes_add_index(void *context, const struct trilith_version_index *index)
+static void changes_add_index(struct changes *changes, const struct trilith_version_index *index)
 {
-    struct changes *changes = context;
     changes_note_displaced(changes, index);
     for (size_t i = 0; i < index->versions_count; i++) {
         /* The time of an adopted version is not that of its change. */
@@ -105,31 +105,21 @@ static void changes_add_index(void *context, const struct trilith_version_index 
 
 static void changes_print(const struct changes *changes, enum cli_format format)
 {
-    static const char *const heads[] = {"REVISION", "TIME", "AUTHOR", "CHANGE", "KEY"};
-    static struct cli_table table;
-    cli_table_begin(&table, heads, TL_COUNT_OF(heads));
+    static const struct column columns[] = {VERSION_COLUMNS, {"KEY", .member = "key"}, {}};
+    struct records records = records_begin(format, columns);
     for (uint32_t i = 0; i < changes->count; i++) {
         const struct change *change = &changes->all[i];
-        if (format == CLI_FORMAT_JSON) {
-            json_t *line = json_object();
-            cli_encode(line, "key", "key_encoding", change->texts, change->key_bytes);
-            version_add_fields(line, &change->version);
-            cli_print_json_line(line);
-            json_decref(line);
-        } else {
-            uint32_t row = cli_table_next_row(&table);
-            version_set_cells(&table, row, &change->version);
-            key_set_cell(&table, row, 4, bytes_make(change->texts, change->key_bytes));
-        }
+        json_t *row = json_object();
+        cli_encode(row, "key", "key_encoding", change->texts, change->key_bytes);
+        version_add_fields(row, &change->version);
+        (void)records_add(&records, row);
     }
-    if (format != CLI_FORMAT_JSON) cli_table_print(&table);
+    (void)records_end(&records, TRILITH_OK);
 
     if (changes->found_count == changes->count) return;
-    (void)fflush(stdout); /* main() checks standard output at the end. */
-    (void)fprintf(stderr,
-                  "trilith: versions: these are the newest %" PRIu32 " of %" PRIu64
-                  " changes; --limit and --until show others\n",
-                  changes->count, changes->found_count);
+    report_note("these are the newest %" PRIu32 " of %" PRIu64
+                " changes; --limit and --until show others",
+                changes->count, changes->found_count);
 }
 
 /* Names the gaps that matter for the printed list. Returns whether there are any. */
@@ -139,7 +129,6 @@ static bool report_gaps(const struct changes *changes, const struct rules *rules
     bool is_cut = changes->found_count > changes->count;
     uint64_t first_us =
         is_cut ? changes->all[changes->count - 1].version.time_us : changes->first_us;
-    (void)fflush(stdout); /* main() checks standard output at the end. */
 
     bool has_gap = false;
     for (const struct rule *rule = rules->all; rule < rules->all + rules->count; rule++) {
@@ -191,7 +180,10 @@ int cli_versions_changes(struct cli *cli)
                                                                : UINT64_MAX,
                               .limit = (uint32_t)TL_MIN(limit, LIMIT_MAX)};
     const struct trilith_range range = {.prefix = prefix.data, .prefix_bytes = prefix.count};
-    int code = indexes_read(cli, &range, changes_add_index, &changes);
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor = indexes_open(cli, &range);
+    for (const struct trilith_version_index *index; indexes_next(&cursor, &index);)
+        changes_add_index(&changes, index);
+    int code = cursor_report(&cursor);
 
     /* The rules come last, because a key that is forgotten meanwhile raises the horizon. */
     struct rules rules = {};

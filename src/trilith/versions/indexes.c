@@ -5,51 +5,19 @@
 #include <inttypes.h>
 #include <jansson.h>
 
-#include "../common/report.h"
-#include "../common/retry.h"
 #include "trilith/base/utf8.h"
 
-#define PAGE_INDEXES_MAX 1000u
 /* The characters that need no quotes in sh. */
 #define WORD_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-:@+,"
 
-/* Decodes a page. Returns NULL after a failed request, or after it has made *status a failure. */
-static const struct trilith_versions_page *decode_page(struct trilith_response *response,
-                                                       enum trilith_status *status)
+struct cursor indexes_open(const struct cli *cli, const struct trilith_range *range)
 {
-    if (*status != TRILITH_OK) return NULL;
-    const struct trilith_versions_page *page = trilith_versions_result(response);
-    if (page != NULL) return page;
-    *status = TRILITH_ERROR;
-    (void)snprintf(response->message, sizeof response->message, "the response is malformed");
-    return NULL;
-}
-
-int indexes_read(const struct cli *cli, const struct trilith_range *range,
-                 void (*on_index)(void *context, const struct trilith_version_index *index),
-                 void *context)
-{
-    struct strbuf after = {};
-    enum trilith_status status;
-    do {
-        const struct retry retry = retry_begin(cli->timeout_ms);
-        struct trilith_response response;
-        do {
-            status = trilith_versions_scan(cli->client, range, after.data, after.count,
-                                           PAGE_INDEXES_MAX, &response);
-        } while (retry_again(&retry, status, &response));
-
-        strbuf_clear(&after);
-        const struct trilith_versions_page *page = decode_page(&response, &status);
-        if (page != NULL) {
-            for (size_t i = 0; i < page->indexes_count; i++) on_index(context, &page->indexes[i]);
-            if (page->next != NULL) strbuf_add(&after, bytes_make(page->next, page->next_bytes));
-        } else {
-            (void)cli_report(&response, status, report_verb());
-        }
-        trilith_response_clear(&response);
-    } while (after.data != NULL);
-    return (int)status;
+    const struct trilith_scan_options options = {range->prefix, range->prefix_bytes,
+                                                 range->start,  range->start_bytes,
+                                                 range->end,    .end_bytes = range->end_bytes};
+    struct cursor cursor = cursor_open(cli, &options);
+    cursor.retries_first = true;
+    return cursor;
 }
 
 enum trilith_status index_read(const struct cli *cli, struct bytes key,
@@ -57,20 +25,22 @@ enum trilith_status index_read(const struct cli *cli, struct bytes key,
                                const struct trilith_version_index **out_index)
 {
     enum trilith_status status = trilith_versions(cli->client, key.data, key.count, out_response);
-    const struct trilith_versions_page *page = decode_page(out_response, &status);
+    const struct trilith_versions_page *page = trilith_versions_result(out_response);
     *out_index = page != NULL && page->indexes_count == 1 ? page->indexes : NULL;
-    return status;
+    if (status != TRILITH_OK || page != NULL) return status;
+    (void)snprintf(out_response->message, sizeof out_response->message,
+                   "the response is malformed");
+    return TRILITH_ERROR;
 }
 
 bool indexes_exist(const struct cli *cli, struct bytes prefix)
 {
     const struct trilith_range range = {.prefix = prefix.data, .prefix_bytes = prefix.count};
-    struct trilith_response response;
-    enum trilith_status status = trilith_versions_scan(cli->client, &range, NULL, 0, 1, &response);
-    const struct trilith_versions_page *page = decode_page(&response, &status);
-    bool has_index = page != NULL && page->indexes_count > 0;
-    trilith_response_clear(&response);
-    return has_index;
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor = indexes_open(cli, &range);
+    cursor.limit = 1;
+    cursor.retries_first = false;
+    const struct trilith_version_index *index;
+    return indexes_next(&cursor, &index);
 }
 
 /* ---- output ---- */
@@ -85,15 +55,6 @@ static const char *version_change_name(const struct trilith_version *version)
     return version->is_adopted && version_is_present(version) ? "earlier" : names[version->change];
 }
 
-void version_set_cells(struct cli_table *table, uint32_t row, const struct trilith_version *version)
-{
-    const char *author = version->author != NULL ? version->author : "-";
-    cli_table_set(table, row, 0, "%" PRIu64, version->revision);
-    cli_table_set(table, row, 1, "%s", version_time_text(version->time_us).text);
-    cli_table_set_bytes(table, row, 2, author, strlen(author));
-    cli_table_set(table, row, 3, "%s", version_change_name(version));
-}
-
 void version_add_fields(json_t *object, const struct trilith_version *version)
 {
     cli_json_put(object, "revision", json_integer((json_int_t)version->revision));
@@ -106,17 +67,6 @@ void version_add_fields(json_t *object, const struct trilith_version *version)
     if (version->has_expiry) cli_json_put(object, "expires", json_true());
     if (version->is_purged) cli_json_put(object, "purged", json_true());
     if (version->is_adopted) cli_json_put(object, "adopted", json_true());
-}
-
-void key_set_cell(struct cli_table *table, uint32_t row, uint32_t column, struct bytes key)
-{
-    if (key.count == 0) {
-        cli_table_set(table, row, column, "''");
-    } else if (utf8_is_valid(key)) {
-        cli_table_set_bytes(table, row, column, key.data, key.count);
-    } else {
-        cli_table_set(table, row, column, "(%zu bytes)", key.count);
-    }
 }
 
 struct key_text key_text_of(struct bytes key)

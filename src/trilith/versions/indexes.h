@@ -7,15 +7,12 @@
 #define TRILITH_INDEXES_H
 
 #include "../catalog/file_name.h"
-#include "../common/cli.h"
+#include "../common/cursor.h"
 #include "../keys/revision.h"
 #include "trilith/base/strbuf.h"
 
-/* Passes each index of the range to on_index, in the order of the keys. An index is valid until the
- * callback returns. Returns an exit code after printing any error. */
-int indexes_read(const struct cli *cli, const struct trilith_range *range,
-                 void (*on_index)(void *context, const struct trilith_version_index *index),
-                 void *context);
+/* Opens a cursor for indexes_next(), which yields the indexes in the order of their keys. */
+struct cursor indexes_open(const struct cli *cli, const struct trilith_range *range);
 
 /* Reads the index of one key, which lives in the response. *out_index is NULL after any failure. */
 enum trilith_status index_read(const struct cli *cli, struct bytes key,
@@ -37,14 +34,13 @@ static inline uint64_t version_until_us(uint64_t until_ms)
     return until_ms * 1000u + 999u;
 }
 
-/* Sets the first four cells of a row to the revision, the time, the author and the change. */
-void version_set_cells(struct cli_table *table, uint32_t row,
-                       const struct trilith_version *version);
+/* The columns for the fields of version_add_fields(). */
+#define VERSION_COLUMNS                                             \
+    {"REVISION", .member = "revision"}, {"TIME", .member = "time"}, \
+        {"AUTHOR", .member = "author"}, {"CHANGE", .member = "change"}
+
 /* Adds the fields of a version to a JSON object. */
 void version_add_fields(struct json_t *object, const struct trilith_version *version);
-
-/* Sets a cell to a key or a prefix, or to its size if it is not text. */
-void key_set_cell(struct cli_table *table, uint32_t row, uint32_t column, struct bytes key);
 
 struct key_text {
     char text[CLI_TABLE_CELL_BYTES_MAX];

@@ -87,11 +87,11 @@ static int keep_wait(struct keep *keep)
 
         const char *reason = keep_explain_pending(keep);
         if (!retry_pause(&limit) && cli->has_timeout) {
-            (void)report_error("the rule %s; the same command resumes the wait", reason);
-            return TRILITH_UNAVAILABLE;
+            return report_exit(TRILITH_UNAVAILABLE,
+                               "the rule %s; the same command resumes the wait", reason);
         }
         if (!has_explained && retry_is_over(&slow)) {
-            (void)fprintf(stderr, "trilith: versions: waiting, because the rule %s\n", reason);
+            (void)report_error("waiting, because the rule %s", reason);
             has_explained = true;
         }
     }
@@ -135,21 +135,14 @@ static void keep_warn_if_empty(const struct keep *keep)
 {
     const struct trilith_scan_options options = {.prefix = keep->prefix.data,
                                                  .prefix_bytes = keep->prefix.count,
-                                                 .limit = 1,
                                                  .keys_only = true,
                                                  .independent_pages = true};
-    struct trilith_response response;
-    enum trilith_status status = trilith_scan(keep->cli->client, &options, &response);
-    json_t *page =
-        status == TRILITH_OK && response.body != NULL ? cli_parse_items(&response) : NULL;
-    if (page != NULL && json_array_size(json_object_get(page, "items")) == 0) {
-        (void)fflush(stdout); /* main() checks standard output at the end. */
-        (void)fprintf(stderr,
-                      "trilith: versions: no key begins with %s yet; a prefix has no wildcards\n",
-                      key_text_of(keep->prefix).text);
-    }
-    json_decref(page);
-    trilith_response_clear(&response);
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor = cursor_open(keep->cli, &options);
+    cursor.limit = 1;
+    const struct trilith_item *item;
+    if (keys_next(&cursor, &item) || cursor.status != TRILITH_OK) return;
+    report_note("no key begins with %s yet; a prefix has no wildcards",
+                key_text_of(keep->prefix).text);
 }
 
 static int keep_run(struct keep *keep)

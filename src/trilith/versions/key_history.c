@@ -5,10 +5,10 @@
 #include <inttypes.h>
 #include <jansson.h>
 
+#include "../common/records.h"
 #include "indexes.h"
 #include "rules.h"
 #include "trilith/base/alloc.h"
-#include "trilith/base/utf8.h"
 
 int key_history_read(const struct cli *cli, struct bytes key, struct key_history *out_history)
 {
@@ -43,10 +43,10 @@ void key_history_learn(struct key_history *history, uint64_t revision, uint64_t 
 
 /* ---- output ---- */
 
-/* Prints a version as JSON, with all fields that a version of the short history has. `value` is
+/* Returns a version as JSON, with all fields that a version of the short history has. `value` is
  * NULL if there is no value. */
-static void print_line(const struct key_history *history, size_t i,
-                       const struct trilith_response *value)
+static json_t *make_row(const struct key_history *history, size_t i,
+                        const struct trilith_response *value)
 {
     const struct trilith_version *version = &history->index->versions[i];
     const char *cluster = history->response.cluster;
@@ -67,31 +67,25 @@ static void print_line(const struct key_history *history, size_t i,
         cli_encode(line, "value", "encoding", value->body, value->body_bytes);
         cli_json_put(line, "content_type", json_string(value->content_type));
     }
-    cli_print_json_line(line);
-    json_decref(line);
+    return line;
 }
 
-static void add_row(struct cli_table *table, const struct trilith_version *version,
-                    const struct trilith_response *value)
+static void show_value(struct strbuf *cell, const json_t *row, const char *member)
 {
-    uint32_t row = cli_table_next_row(table);
-    version_set_cells(table, row, version);
-    if (value != NULL) {
-        const struct cli_bytes decoded = {
-            value->body, value->body_bytes,
-            utf8_is_valid(bytes_make(value->body, value->body_bytes))};
-        cli_table_set_decoded(table, row, 4, &decoded);
-    } else if (version_is_present(version)) {
-        cli_table_set(table, row, 4, "%s", version->is_purged ? "(purged)" : "(no longer kept)");
+    if (json_object_get(row, member) != NULL) {
+        records_show_text(cell, row, member);
+    } else if (json_object_get(row, "bytes") != NULL) {
+        bool is_purged = json_is_true(json_object_get(row, "purged"));
+        strbuf_add(cell, bytes_of(is_purged ? "(purged)" : "(no longer kept)"));
     }
 }
 
-/* Reads the value of a version, and prints both or adds them to the table. Returns an exit code. */
-static int list_version(const struct key_history *history, size_t i, struct cli_table *table)
+/* Reads the value of a version, and adds both. Returns an exit code. */
+static int list_version(const struct key_history *history, size_t i, struct records *records)
 {
     const struct trilith_version_index *index = history->index;
     const struct trilith_version *version = &index->versions[i];
-    struct trilith_response response = {};
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response = {};
     enum trilith_status status = TRILITH_NOT_FOUND;
     if (revision_explain(version) == NULL) {
         status = trilith_get_version(history->cli->client, index->key, index->key_bytes,
@@ -99,17 +93,10 @@ static int list_version(const struct key_history *history, size_t i, struct cli_
     }
 
     /* A later write may have displaced the value since the index was read. */
-    const struct trilith_response *value = status == TRILITH_OK ? &response : NULL;
-    int code = TRILITH_OK;
-    if (value == NULL && status != TRILITH_NOT_FOUND && response.http_status != 410) {
-        code = cli_report(&response, status, "history");
-    } else if (history->cli->format == CLI_FORMAT_JSON) {
-        print_line(history, i, value);
-    } else {
-        add_row(table, version, value);
-    }
-    trilith_response_clear(&response);
-    return code;
+    if (status != TRILITH_OK && status != TRILITH_NOT_FOUND && response.http_status != 410)
+        return cli_report(&response, status, "history");
+    (void)records_add(records, make_row(history, i, status == TRILITH_OK ? &response : NULL));
+    return TRILITH_OK;
 }
 
 /* Returns whether an earlier version is known to have the value, the content type and the kind of
@@ -169,19 +156,17 @@ static void suggest_revert(const struct key_history *history)
 
 int key_history_print(const struct key_history *history)
 {
-    static const char *const heads[] = {"REVISION", "TIME", "AUTHOR", "CHANGE", "VALUE"};
-    static struct cli_table table;
-    cli_table_begin(&table, heads, TL_COUNT_OF(heads));
+    static const struct column columns[] = {
+        VERSION_COLUMNS, {"VALUE", "value", .show = show_value}, {}};
+    struct records records = records_begin(history->cli->format, columns);
     const struct trilith_version_index *index = history->index;
     const struct trilith_version *last = &index->versions[0];
-    for (size_t i = index->versions_count; i-- > (last->is_repeated ? 1 : 0);) {
-        int code = list_version(history, i, &table);
-        if (code != TRILITH_OK) return code;
-    }
-    if (history->cli->format == CLI_FORMAT_JSON) return TRILITH_OK;
+    int code = TRILITH_OK;
+    for (size_t i = index->versions_count; code == TRILITH_OK && i > (last->is_repeated ? 1 : 0);
+         i--)
+        code = list_version(history, i - 1, &records);
+    if (records_end(&records, code) != TRILITH_OK || records.format == CLI_FORMAT_JSON) return code;
 
-    cli_table_print(&table);
-    (void)fflush(stdout); /* main() checks standard output at the end. */
     if (last->is_repeated) {
         (void)fprintf(
             stderr, "Later writes have changed nothing; the last was revision %" PRIu64 " at %s.\n",

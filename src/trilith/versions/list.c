@@ -1,12 +1,9 @@
 /* list.c - the verb `versions list`: shows the rules, and the space that their versions take. */
 
-#include <inttypes.h>
-#include <jansson.h>
-
+#include "../common/records.h"
 #include "../common/report.h"
 #include "indexes.h"
 #include "rules.h"
-#include "trilith/base/size.h"
 
 struct usage {
     uint64_t keys_count; /* including the deleted keys */
@@ -14,9 +11,8 @@ struct usage {
     uint64_t values_bytes;
 };
 
-static void usage_add(void *context, const struct trilith_version_index *index)
+static void usage_add(struct usage *usage, const struct trilith_version_index *index)
 {
-    struct usage *usage = context;
     usage->keys_count++;
     for (size_t i = 0; i < index->versions_count; i++) {
         const struct trilith_version *version = &index->versions[i];
@@ -29,67 +25,70 @@ static void usage_add(void *context, const struct trilith_version_index *index)
     }
 }
 
-/* Sets a cell to a period, in the largest unit that shows it exactly. */
-static void set_period(struct cli_table *table, uint32_t row, uint32_t column, uint32_t seconds)
+/* Shows a period in the largest unit that is exact. */
+static void show_period(struct strbuf *cell, const json_t *row, const char *member)
 {
     static const struct {
         uint32_t seconds;
         char name;
     } units[] = {{86400, 'd'}, {3600, 'h'}, {60, 'm'}, {1, 's'}};
+    unsigned long long seconds = cli_json_number(row, member);
     size_t i = 0;
     while (seconds % units[i].seconds != 0) i++;
-    cli_table_set(table, row, column, "%" PRIu32 "%c", seconds / units[i].seconds, units[i].name);
+    strbuf_printf(cell, "%llu%c", seconds / units[i].seconds, units[i].name);
 }
 
-static void add_row(struct cli_table *table, const struct rule *rule, const struct usage *usage)
+static void show_prefix(struct strbuf *cell, const json_t *row, const char *member)
 {
-    uint32_t row = cli_table_next_row(table);
-    key_set_cell(table, row, 0, rule_prefix(rule));
-    cli_table_set(table, row, 1, "%" PRIu32, rule->count);
-    set_period(table, row, 2, rule->deleted_for_s);
-    cli_table_set(table, row, 3, "%s", rule_state_name(rule->state));
-    cli_table_set(table, row, 4, "%s",
-                  rule->state == RULE_READY ? version_time_text(rule->horizon_us).text : "-");
-    cli_table_set(table, row, 5, "%" PRIu64, usage->keys_count);
-    cli_table_set(table, row, 6, "%" PRIu64, usage->versions_count);
-    cli_table_set(table, row, 7, "%s", size_text_of(usage->values_bytes).text);
+    records_show_text(cell, row, member);
+    if (cell->count == 0) strbuf_add(cell, bytes_of("''"));
 }
 
-static void print_line(const struct rule *rule, const struct usage *usage)
+static void show_horizon(struct strbuf *cell, const json_t *row, const char *member)
 {
-    json_t *line = rule_to_json(rule);
-    cli_json_put(line, "keys", json_integer((json_int_t)usage->keys_count));
-    cli_json_put(line, "versions", json_integer((json_int_t)usage->versions_count));
-    cli_json_put(line, "bytes", json_integer((json_int_t)usage->values_bytes));
-    cli_print_json_line(line);
-    json_decref(line);
+    const struct time_text time = version_time_text(cli_json_number(row, member));
+    strbuf_add(cell, bytes_of(json_object_get(row, member) != NULL ? time.text : "-"));
+}
+
+static const struct column columns[] = {{"PREFIX", "prefix", .show = show_prefix},
+                                        {"COUNT", .member = "count"},
+                                        {"DELETED-FOR", "deleted_for", .show = show_period},
+                                        {"STATE", .member = "state"},
+                                        {"HORIZON", "horizon_us", .show = show_horizon},
+                                        {"KEYS", .member = "keys"},
+                                        {"VERSIONS", .member = "versions"},
+                                        {"SIZE", "bytes", .show = records_show_size},
+                                        {}};
+
+/* Adds a rule, with the usage of its keys that have the prefix. Returns an exit code. */
+static int add_rule(const struct cli *cli, struct records *records, const struct rule *rule,
+                    struct bytes prefix)
+{
+    /* The token may lack the right to read the rest of a rule that covers the prefix. */
+    struct bytes counted = rule->prefix.count > prefix.count ? rule_prefix(rule) : prefix;
+    const struct trilith_range range = {.prefix = counted.data, .prefix_bytes = counted.count};
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor = indexes_open(cli, &range);
+    struct usage usage = {};
+    for (const struct trilith_version_index *index; indexes_next(&cursor, &index);)
+        usage_add(&usage, index);
+    if (cursor.status != TRILITH_OK) return cursor_report(&cursor);
+
+    json_t *row = rule_to_json(rule);
+    cli_json_put_number(row, "keys", usage.keys_count);
+    cli_json_put_number(row, "versions", usage.versions_count);
+    cli_json_put_number(row, "bytes", usage.values_bytes);
+    (void)records_add(records, row);
+    return TRILITH_OK;
 }
 
 static int print_rules(const struct cli *cli, const struct rules *rules, struct bytes prefix)
 {
-    static const char *const heads[] = {"PREFIX",  "COUNT", "DELETED-FOR", "STATE",
-                                        "HORIZON", "KEYS",  "VERSIONS",    "SIZE"};
-    static struct cli_table table;
-    cli_table_begin(&table, heads, TL_COUNT_OF(heads));
-    for (size_t i = 0; i < rules->count; i++) {
-        /* The token may lack the right to read the rest of a rule that covers the prefix. */
-        const struct rule *rule = &rules->all[i];
-        struct bytes counted = rule->prefix.count > prefix.count ? rule_prefix(rule) : prefix;
-        const struct trilith_range range = {.prefix = counted.data, .prefix_bytes = counted.count};
-        struct usage usage = {};
-        int code = indexes_read(cli, &range, usage_add, &usage);
-        if (code != TRILITH_OK) return code;
+    struct records records = records_begin(cli->format, columns);
+    int code = TRILITH_OK;
+    for (size_t i = 0; i < rules->count && code == TRILITH_OK; i++)
+        code = add_rule(cli, &records, &rules->all[i], prefix);
+    if (records_end(&records, code) != TRILITH_OK || cli->format == CLI_FORMAT_JSON) return code;
 
-        if (cli->format == CLI_FORMAT_JSON) {
-            print_line(rule, &usage);
-        } else {
-            add_row(&table, rule, &usage);
-        }
-    }
-    if (cli->format == CLI_FORMAT_JSON) return TRILITH_OK;
-
-    cli_table_print(&table);
-    (void)fflush(stdout); /* main() checks standard output at the end. */
     for (size_t i = 0; i < rules->count; i++) {
         const struct rule *rule = &rules->all[i];
         if (rule->state != RULE_INCOMPLETE && rule->state != RULE_CLOCK_SET_BACK) continue;

@@ -89,9 +89,8 @@ static int pass_time(const struct past_state *state, struct rules *rules)
         if (code != TRILITH_OK || time_us < rules->time_us) return code;
     } while (time_us - rules->time_us < SKEW_MS * 1000u && retry_pause(&retry));
 
-    (void)report_error("%s is in the future; the cluster's time is %s",
+    return report_exit(TRILITH_ERROR, "%s is in the future; the cluster's time is %s",
                        version_time_text(time_us).text, version_time_text(rules->time_us).text);
-    return TRILITH_ERROR;
 }
 
 /* Checks that the cluster has reached the point's revision. */
@@ -109,9 +108,9 @@ static int pass_revision(const struct past_state *state, struct rules *rules)
 
     uint64_t present = strtoull(position, NULL, 10);
     if (state->point.revision <= present) return TRILITH_OK;
-    (void)report_error("revision %" PRIu64 " is in the future; the cluster is at revision %" PRIu64,
+    return report_exit(TRILITH_ERROR,
+                       "revision %" PRIu64 " is in the future; the cluster is at revision %" PRIu64,
                        state->point.revision, present);
-    return TRILITH_ERROR;
 }
 
 /* ---- the keys ---- */
@@ -121,12 +120,11 @@ struct reading {
     struct past_select select;
 };
 
-static void reading_add(void *context, const struct trilith_version_index *index)
+static void reading_add(struct reading *reading, const struct trilith_version_index *index)
 {
     /* Each sync rewrites its marker, whose versions are thus displaced long before any other. */
     if (prefix_is_marker(bytes_make(index->key, index->key_bytes))) return;
 
-    struct reading *reading = context;
     const struct past_choice choice = past_select_key(&reading->select, index);
     if (choice.verdict == PAST_ABSENT) return;
 
@@ -168,7 +166,11 @@ int past_state_read(const struct cli *cli, const struct trilith_range *range,
     struct reading reading = {.state = out_state, .select = {.point = point}};
     struct rules rules = {};
     int code = (point.revision != 0 ? pass_revision : pass_time)(out_state, &rules);
-    if (code == TRILITH_OK) code = indexes_read(cli, range, reading_add, &reading);
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor = indexes_open(cli, range);
+    for (const struct trilith_version_index *index;
+         code == TRILITH_OK && indexes_next(&cursor, &index);)
+        reading_add(&reading, index);
+    if (code == TRILITH_OK) code = cursor_report(&cursor);
     if (code == TRILITH_OK) code = read_rule(out_state, RULES_READ_CLOCK, &rules);
     if (code == TRILITH_OK && point.revision == 0 && rules.time_us <= point.time_us) {
         (void)report_error("the cluster's clock was set back while the versions were read");
@@ -238,14 +240,12 @@ int past_state_check(const struct past_state *state)
 
     int code = TRILITH_OK;
     if (has_expiring && !skips_expiring) {
-        (void)fputs("trilith: hint: --skip-expiring leaves out the keys with a TTL or a lease\n",
-                    stderr);
+        report_hint("--skip-expiring leaves out the keys with a TTL or a lease");
         code = TRILITH_ERROR;
     }
     if (has_lost && !skips_lost) {
-        (void)fputs("trilith: hint: --skip-lost leaves out the keys whose past value is purged, "
-                    "displaced or undated\n",
-                    stderr);
+        report_hint(
+            "--skip-lost leaves out the keys whose past value is purged, displaced or undated");
         code = TRILITH_ERROR;
     }
     return code;

@@ -2,17 +2,18 @@
 
 #include <jansson.h>
 
+#include "../common/records.h"
 #include "../common/report.h"
 #include "indexes.h"
 #include "trilith/base/strbuf.h"
 
 static const char copies_note[] =
-    "trilith: versions: if a value was a secret, replace the secret, because copies remain in:\n"
+    "if a value was a secret, replace the secret, because copies remain in:\n"
     "  - the short history of a node that is down or cut off, until it has caught up\n"
     "  - the Raft logs, until the nodes discard those entries\n"
     "  - the nodes' files, as hidden events and freed pages, until those are reused\n"
     "  - backups and archives, until you delete them\n"
-    "A present value is never purged.\n";
+    "A present value is never purged.";
 
 /* Returns the likely reason why a purge has found no value. */
 static const char *explain_nothing(const struct cli *cli, struct bytes subject, bool is_key)
@@ -38,20 +39,6 @@ static const char *explain_nothing(const struct cli *cli, struct bytes subject, 
     return reason;
 }
 
-static void print_result(const struct cli *cli, const json_t *root)
-{
-    unsigned long long count = cli_json_number(root, "purged");
-    if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json_line(root);
-    } else if (cli->format == CLI_FORMAT_RAW) {
-        (void)printf("%llu\n", count);
-    } else {
-        (void)printf("Purged %llu value%s.\n", count, count == 1 ? "" : "s");
-    }
-    (void)fflush(stdout); /* main() checks standard output at the end. */
-    (void)fputs(copies_note, stderr);
-}
-
 int cli_versions_purge(struct cli *cli)
 {
     const struct trilith_scan_options *range = &cli->options->scan;
@@ -61,8 +48,7 @@ int cli_versions_purge(struct cli *cli)
     if (!cli_confirm(cli, "Delete the earlier values of %s%s in the cluster at %s?",
                      is_key ? "" : "all keys under ", key_text_of(subject).text,
                      trilith_client_endpoint(cli->client))) {
-        (void)report_error("nothing was purged");
-        return TRILITH_ERROR;
+        return report_exit(TRILITH_ERROR, "nothing was purged");
     }
 
     struct strbuf path = {};
@@ -74,7 +60,8 @@ int cli_versions_purge(struct cli *cli)
     strbuf_clear(&path);
 
     int code;
-    json_t *root = cli_take_page(&response, status, "versions", &code);
+    [[gnu::cleanup(json_decrefp)]] json_t *root =
+        cli_take_page(&response, status, "versions", &code);
     if (status == TRILITH_UNKNOWN)
         (void)report_error("some of the values may have been purged; repeat the command");
 
@@ -82,17 +69,19 @@ int cli_versions_purge(struct cli *cli)
     if (root == NULL) return code == TRILITH_NOT_FOUND ? TRILITH_ERROR : code;
 
     bool is_hidden = json_is_true(json_object_get(root, "hidden"));
-    if (cli_json_number(root, "purged") > 0) {
-        print_result(cli, root);
+    unsigned long long count = cli_json_number(root, "purged");
+    if (count > 0) {
+        records_print_result(cli->format, root, "purged", "Purged %llu value%s.", count,
+                             count == 1 ? "" : "s");
+        report_note("%s", copies_note);
     } else {
         (void)report_error("nothing was purged, because the lasting versions have no earlier value "
                            "of %s%s",
                            is_key ? "" : "any key under ", key_text_of(subject).text);
-        (void)fprintf(stderr, "trilith: hint: %s\n", explain_nothing(cli, subject, is_key));
+        report_hint("%s", explain_nothing(cli, subject, is_key));
         if (is_hidden) {
-            (void)fputs("trilith: hint: any earlier values in the short history are hidden now, "
-                        "but logs and backups keep them, so replace a secret\n",
-                        stderr);
+            report_hint("any earlier values in the short history are hidden now, but logs and "
+                        "backups keep them, so replace a secret");
         }
         code = TRILITH_NOT_FOUND;
     }
@@ -102,6 +91,5 @@ int cli_versions_purge(struct cli *cli)
             "`trilith upgrade finish`");
         code = TRILITH_ERROR;
     }
-    json_decref(root);
     return code;
 }

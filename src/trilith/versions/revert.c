@@ -5,6 +5,7 @@
 
 #include <inttypes.h>
 
+#include "../common/records.h"
 #include "../common/report.h"
 #include "indexes.h"
 
@@ -42,14 +43,10 @@ static struct trilith_write_options make_options(const struct cli *cli,
 static void print_result(const struct cli *cli, struct bytes key,
                          const struct trilith_response *response)
 {
-    if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json_body(response);
-    } else if (cli->format == CLI_FORMAT_RAW) {
-        (void)printf("%" PRIu64 "\n", response->revision);
-    } else {
-        (void)printf("%s has the value of revision %" PRIu64 " again, as revision %" PRIu64 ".\n",
-                     key_text_of(key).text, cli->options->revision, response->revision);
-    }
+    [[gnu::cleanup(json_decrefp)]] json_t *result = cli_parse_items(response);
+    records_print_result(cli->format, result, "revision",
+                         "%s has the value of revision %" PRIu64 " again, as revision %" PRIu64 ".",
+                         key_text_of(key).text, cli->options->revision, response->revision);
 }
 
 /* Reads the version's value and writes it. Returns an exit code. */

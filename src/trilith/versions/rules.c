@@ -121,7 +121,7 @@ int rules_read(const struct cli *cli, struct bytes prefix, enum rules_clock cloc
     } else if (status != TRILITH_OK) {
         code = cli_report(&response, status, report_verb());
         if (response.http_status == 403 && prefix.count == 0)
-            (void)fputs("trilith: hint: give a prefix that the token may read\n", stderr);
+            report_hint("give a prefix that the token may read");
     } else if (rules_parse(&response, rules) || report_error("the response is malformed")) {
         code = TRILITH_OK;
     }
@@ -156,7 +156,6 @@ const struct rule *rules_find_covering(const struct rules *rules, struct bytes p
 void rules_suggest(void)
 {
     (void)fflush(stdout); /* main() checks standard output at the end. */
-    (void)fputs("trilith: hint: `trilith versions keep PREFIX --count 20` keeps versions with "
-                "their times and authors\n",
-                stderr);
+    report_hint(
+        "`trilith versions keep PREFIX --count 20` keeps versions with their times and authors");
 }

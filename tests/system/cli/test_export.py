@@ -588,7 +588,7 @@ def outage(fallback):
 def page_of(path):
     """Returns a fake node's response to a scan of a tablet that has three pages of one key each."""
     key = {None: "a", "a": "b", "b": "c"}[parse_qs(urlsplit(path).query).get("after", [None])[0]]
-    return {"items": [{"key": key, "value": "v"}], "next": None if key == "c" else key}
+    return {"items": [{"key": key, "value": "v"}], "count": 1, "next": None if key == "c" else key}
 
 
 def exported_keys(done):

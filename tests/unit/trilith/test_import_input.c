@@ -3,7 +3,7 @@
 
 #include <stdlib.h>
 
-#include "export/import_input.h"
+#include "import/import_input.h"
 #include "tests/lib/unit.h"
 
 /* Sample JSON output of etcdctl 3.4.23. */

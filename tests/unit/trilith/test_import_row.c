@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "export/import_row.h"
+#include "import/import_row.h"
 #include "tests/lib/unit.h"
 
 static enum import_kind parse(const char *line, size_t line_bytes, struct import_row *out_row)
@@ -168,20 +168,18 @@ Test(import_row, a_transaction_writes_what_is_not_settled)
     };
     rows[1].is_settled = true;
     rows[2].revision = 7;
-    struct strbuf json = {};
-    import_row_make_txn(rows, 3, &json);
-    cr_assert_str_eq((const char *)json.data,
-                     "{\"if\":[{\"key\":\"a\",\"revision\":0},"
-                     "{\"key\":\"/w==\",\"key_encoding\":\"base64\",\"revision\":7}],"
-                     "\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"1\","
-                     "\"content_type\":\"text/plain\"},"
-                     "{\"op\":\"put\",\"key\":\"/w==\",\"key_encoding\":\"base64\","
-                     "\"value\":\"\\u0000\"}],"
-                     "\"else\":[{\"op\":\"get\",\"key\":\"a\"},"
-                     "{\"op\":\"get\",\"key\":\"/w==\",\"key_encoding\":\"base64\"}]}");
-    cr_assert_leq(json.count, rows[0].json_bytes + rows[1].json_bytes + rows[2].json_bytes);
+    char *json = import_row_make_txn(rows, 3, false);
+    cr_assert_str_eq(json, "{\"if\":[{\"key\":\"a\",\"revision\":0},"
+                           "{\"key\":\"/w==\",\"key_encoding\":\"base64\",\"revision\":7}],"
+                           "\"then\":[{\"key\":\"a\",\"op\":\"put\",\"value\":\"1\","
+                           "\"content_type\":\"text/plain\"},"
+                           "{\"key\":\"/w==\",\"key_encoding\":\"base64\",\"op\":\"put\","
+                           "\"value\":\"\\u0000\"}],"
+                           "\"else\":[{\"key\":\"a\",\"op\":\"get\"},"
+                           "{\"key\":\"/w==\",\"key_encoding\":\"base64\",\"op\":\"get\"}]}");
+    cr_assert_leq(strlen(json), rows[0].json_bytes + rows[1].json_bytes + rows[2].json_bytes);
     for (size_t i = 0; i < 3; i++) import_row_clear(&rows[i]);
-    strbuf_clear(&json);
+    free(json);
 }
 
 Test(import_row, a_prefix_is_put_before_the_key)
@@ -190,17 +188,16 @@ Test(import_row, a_prefix_is_put_before_the_key)
     struct import_row row = row_of("{\"key\":\"/w==\",\"key_encoding\":\"base64\",\"value\":\"\"}");
     cr_assert(import_row_add_prefix(&row, bytes_of("a/"), reason));
     expect_bytes(&row.key, "a/\xff", 3);
-    cr_assert_str_eq(row.key_json, "\"key\":\"YS//\",\"key_encoding\":\"base64\"");
     import_row_clear(&row);
 
     char prefix[4094];
     memset(prefix, '"', sizeof prefix);
     row = row_of("{\"key\":\"ab\",\"value\":\"\"}");
     cr_assert(import_row_add_prefix(&row, bytes_make(prefix, sizeof prefix), reason));
-    struct strbuf json = {};
-    import_row_make_txn(&row, 1, &json);
-    cr_assert_leq(json.count, row.json_bytes);
-    strbuf_clear(&json);
+    char *json = import_row_make_txn(&row, 1, false);
+    cr_assert_leq(strlen(json), row.json_bytes);
+    cr_assert_lt(row.json_bytes, 3 * sizeof prefix * 3 / 2, "base64 replaces the many escapes");
+    free(json);
     cr_assert_not(import_row_add_prefix(&row, bytes_of("a"), reason));
     cr_assert_null(row.key.data);
 }
@@ -233,7 +230,9 @@ Test(import_row, a_ttl_is_checked_and_passed_on)
 {
     struct import_row row = row_of("{\"key\":\"a\",\"value\":\"b\",\"ttl\":30}");
     cr_assert_eq(row.ttl_s, 30);
-    cr_assert_str_eq(row.value_json, "\"value\":\"b\",\"ttl\":30");
+    char *json = import_row_make_txn(&row, 1, false);
+    cr_assert_not_null(strstr(json, "\"value\":\"b\",\"ttl\":30}"));
+    free(json);
     import_row_clear(&row);
     static const char *const wrong[] = {"0", "-1", "1.5", "1000000001", "\"30\"", "null"};
     for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++) {

@@ -1,6 +1,6 @@
 /* Tests of the suggestions for misspelled words. */
 
-#include "common/spelling.h"
+#include "spelling.h"
 #include "tests/lib/unit.h"
 
 static const char *suggest(const char *typed)

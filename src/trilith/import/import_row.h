@@ -19,8 +19,6 @@ struct import_row {
     struct cli_bytes value;
     char *content_type; /* owned; NULL if the value has no content type */
     uint32_t ttl_s;     /* 0 if the key does not expire */
-    char *key_json;     /* owned; the JSON members for the key, without braces */
-    char *value_json;   /* owned; the JSON members for the value, content type and TTL */
     size_t json_bytes;  /* an upper bound on the row's size in a transaction */
     uint64_t revision;  /* the key's expected revision in the cluster; 0 if absent */
     bool is_key_only;   /* true if etcd gave no value: an empty value, or --keys-only */
@@ -94,14 +92,9 @@ bool import_row_fits_kvs(const struct import_row *row);
 /* Builds the form body of a PUT /kvs request for the row. */
 void import_row_make_form(const struct import_row *row, struct strbuf *out_form);
 
-/* Builds a transaction that writes the unsettled rows if all their keys have the expected
- * revisions, and otherwise reads the keys. */
-void import_row_make_txn(const struct import_row *rows, size_t rows_count, struct strbuf *out_json);
-/* Builds a transaction that only reads the keys of the unsettled rows. */
-void import_row_make_reads(const struct import_row *rows, size_t rows_count,
-                           struct strbuf *out_json);
-
-/* Returns whether a content type is not empty, and is safe in an HTTP header. */
-bool import_accepts_content_type(struct bytes type);
+/* Returns a transaction that writes the unsettled rows if all their keys have the expected
+ * revisions, and otherwise reads the keys. With only_reads, it always reads them. The caller frees
+ * the JSON. */
+char *import_row_make_txn(const struct import_row *rows, size_t rows_count, bool only_reads);
 
 #endif

@@ -1,13 +1,11 @@
 /* import_row.c - see import_row.h.
  *
- * Rows are read with the server's JSON reader, and their strings are copied into transactions as
- * they are. Parsing and printing them with Jansson would take longer than the cluster needs to
- * store them.
+ * Rows are read with the server's JSON reader. Parsing them with Jansson would take longer than the
+ * cluster needs to store them.
  */
 
 #include "import_row.h"
 
-#include <inttypes.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -18,6 +16,7 @@
 #include "trilith/base/base64.h"
 #include "trilith/base/decimal.h"
 #include "trilith/base/utf8.h"
+#include "trilith/client/client_txn.h"
 #include "trilith/encoding/json.h"
 #include "trilith/encoding/json_reader.h"
 #include "trilith/wire/lease.h"
@@ -25,7 +24,7 @@
 
 /* Each key is in one condition, and in one operation of each of the two branches. */
 #define KEY_TIMES 3u
-#define FIXED_BYTES 128u
+#define FIXED_BYTES 160u
 
 /* docs/older-apis.md specifies these properties of /kvs. */
 #define KVS_KEY_BYTES_MAX 250u
@@ -142,29 +141,6 @@ static struct cli_bytes decode(struct bytes member, struct bytes encoding)
     return binary;
 }
 
-bool import_accepts_content_type(struct bytes type)
-{
-    for (size_t i = 0; i < type.count; i++) {
-        if ((type.data[i] < ' ' && type.data[i] != '\t') || type.data[i] == 0x7f) return false;
-    }
-    return type.count > 0;
-}
-
-/* Returns the members from `first` to `end` - 1 as JSON text without braces. The caller frees the
- * text. */
-static char *join_members(const struct bytes *members, size_t first, size_t end)
-{
-    struct strbuf text = {};
-    for (size_t i = first; i < end; i++) {
-        if (members[i].count == 0) continue;
-        add(&text, text.count > 0 ? ",\"" : "\"");
-        add(&text, line_names[i]);
-        add(&text, "\":");
-        strbuf_add(&text, members[i]);
-    }
-    return (char *)text.data;
-}
-
 /* Returns UTF-8 text as a JSON string, which the caller frees. */
 static char *quote(struct bytes text)
 {
@@ -211,7 +187,10 @@ static enum import_kind parse_end(struct bytes line, struct import_end *out_end,
 
 static void measure_json(struct import_row *row)
 {
-    row->json_bytes = KEY_TIMES * strlen(row->key_json) + strlen(row->value_json) + FIXED_BYTES;
+    const char *type = row->content_type;
+    row->json_bytes = KEY_TIMES * client_txn_string_bytes(row->key.data, row->key.count) +
+                      client_txn_string_bytes(row->value.data, row->value.count) +
+                      (type != NULL ? 2 * strlen(type) : 0) + FIXED_BYTES;
 }
 
 static enum import_kind parse_row(const struct bytes *members, struct import_row *row, char *reason)
@@ -220,7 +199,7 @@ static enum import_kind parse_row(const struct bytes *members, struct import_row
     row->content_type = (char *)type.data;
     if (!is_encoding(members[IMPORT_KEY_ENCODING]) || !is_encoding(members[IMPORT_ENCODING]) ||
         (members[IMPORT_CONTENT_TYPE].count > 0 &&
-         !import_accepts_content_type(bytes_make(type.data, type.count)))) {
+         !cli_accepts_content_type(bytes_make(type.data, type.count)))) {
         return wrong_members(reason);
     }
     uint64_t ttl_s = 0;
@@ -244,8 +223,6 @@ static enum import_kind parse_row(const struct bytes *members, struct import_row
         return too_large(reason, "the value is larger than 2 MiB");
     }
 
-    row->key_json = join_members(members, IMPORT_KEY, IMPORT_VALUE);
-    row->value_json = join_members(members, IMPORT_VALUE, IMPORT_MEMBERS_COUNT);
     measure_json(row);
     return IMPORT_ROW;
 }
@@ -323,13 +300,6 @@ bool import_row_add_prefix(struct import_row *row, struct bytes prefix,
     free(row->key.data);
     row->key = (struct cli_bytes){
         .data = key, .count = count, .is_text = utf8_is_valid(bytes_make(key, count))};
-
-    json_t *object = json_object();
-    cli_encode(object, "key", "key_encoding", key, count);
-    free(row->key_json);
-    row->key_json = json_dumps(object, JSON_COMPACT | JSON_EMBED);
-    TL_ASSERT(row->key_json != NULL);
-    json_decref(object);
     measure_json(row);
     return true;
 }
@@ -353,8 +323,6 @@ void import_row_clear(struct import_row *row)
     free(row->key.data);
     free(row->value.data);
     free(row->content_type);
-    free(row->key_json);
-    free(row->value_json);
     *row = (struct import_row){};
 }
 
@@ -390,52 +358,24 @@ void import_row_make_form(const struct import_row *row, struct strbuf *out_form)
 
 /* ---- transactions ---- */
 
-enum list { LIST_CONDITIONS, LIST_PUTS, LIST_GETS };
-
-static void add_item(struct strbuf *text, const struct import_row *row, enum list list)
+char *import_row_make_txn(const struct import_row *rows, size_t rows_count, bool only_reads)
 {
-    static const char *const begins[] = {
-        [LIST_CONDITIONS] = "{",
-        [LIST_PUTS] = "{\"op\":\"put\",",
-        [LIST_GETS] = "{\"op\":\"get\",",
-    };
-    add(text, begins[list]);
-    add(text, row->key_json);
-    if (list == LIST_CONDITIONS) strbuf_printf(text, ",\"revision\":%" PRIu64, row->revision);
-    if (list == LIST_PUTS) add(text, ",");
-    if (list == LIST_PUTS) add(text, row->value_json);
-    add(text, "}");
-}
+    struct client_txn txn = {};
+    for (const struct import_row *row = rows; row < rows + rows_count; row++) {
+        if (row->is_settled) continue;
+        const struct trilith_op get = {TRILITH_OP_GET, row->key.data, .key_bytes = row->key.count};
+        client_txn_add_op(&txn, only_reads ? CLIENT_TXN_THEN : CLIENT_TXN_ELSE, &get);
+        if (only_reads) continue;
 
-static void add_list(struct strbuf *text, const struct import_row *rows, size_t rows_count,
-                     enum list list)
-{
-    bool is_first = true;
-    for (size_t i = 0; i < rows_count; i++) {
-        if (rows[i].is_settled) continue;
-        if (!is_first) add(text, ",");
-        is_first = false;
-        add_item(text, &rows[i], list);
+        const struct trilith_condition condition = {TRILITH_IF_REVISION, row->key.data,
+                                                    row->key.count, .number = row->revision};
+        const struct trilith_op put = {TRILITH_OP_PUT,     row->key.data,    row->key.count,
+                                       row->value.data,    row->value.count, row->content_type,
+                                       .ttl_s = row->ttl_s};
+        client_txn_add_condition(&txn, &condition);
+        client_txn_add_op(&txn, CLIENT_TXN_THEN, &put);
     }
-}
-
-void import_row_make_txn(const struct import_row *rows, size_t rows_count, struct strbuf *out_json)
-{
-    strbuf_cut(out_json, 0);
-    add(out_json, "{\"if\":[");
-    add_list(out_json, rows, rows_count, LIST_CONDITIONS);
-    add(out_json, "],\"then\":[");
-    add_list(out_json, rows, rows_count, LIST_PUTS);
-    add(out_json, "],\"else\":[");
-    add_list(out_json, rows, rows_count, LIST_GETS);
-    add(out_json, "]}");
-}
-
-void import_row_make_reads(const struct import_row *rows, size_t rows_count,
-                           struct strbuf *out_json)
-{
-    strbuf_cut(out_json, 0);
-    add(out_json, "{\"then\":[");
-    add_list(out_json, rows, rows_count, LIST_GETS);
-    add(out_json, "]}");
+    char *json = client_txn_finish(&txn);
+    TL_ASSERT(json != NULL); /* The rows have been checked. */
+    return json;
 }

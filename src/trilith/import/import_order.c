@@ -8,6 +8,7 @@
 #include "import_order.h"
 
 #include "../common/report.h"
+#include "trilith/base/alloc.h"
 #include "trilith/wire/row.h"
 #include "trilith/wire/tablet.h"
 
@@ -30,24 +31,40 @@ bool import_order_is_scattered(const struct import_order *order)
     return order->descents_count >= TABLETS_COUNT;
 }
 
-/* ---- records: the row's position, is_key_only, and the row as a line of an export ---- */
+/* ---- records ---- */
+
+/* The beginning of a record. The key, the value and the content type follow. */
+struct [[gnu::packed]] record_head {
+    uint64_t position;
+    uint32_t json_bytes;
+    uint32_t value_bytes;
+    uint32_t ttl_s;
+    uint16_t key_bytes;
+    bool is_key_text, is_value_text, is_key_only;
+};
 
 bool import_order_add(struct import_order *order, const struct import_row *row)
 {
-    uint8_t position[sizeof row->position];
-    put_u64(position, row->position);
-
     struct strbuf *record = &order->record;
+    const struct record_head head = {
+        row->position,      (uint32_t)row->json_bytes, (uint32_t)row->value.count,
+        row->ttl_s,         (uint16_t)row->key.count,  row->key.is_text,
+        row->value.is_text, row->is_key_only};
     strbuf_cut(record, 0);
-    strbuf_add(record, bytes_make(position, sizeof position));
-    strbuf_add_byte(record, row->is_key_only);
-    strbuf_add_byte(record, '{');
-    strbuf_add(record, bytes_of(row->key_json));
-    strbuf_add_byte(record, ',');
-    strbuf_add(record, bytes_of(row->value_json));
-    strbuf_add_byte(record, '}');
+    strbuf_add(record, bytes_make(&head, sizeof head));
+    strbuf_add(record, bytes_make(row->key.data, row->key.count));
+    strbuf_add(record, bytes_make(row->value.data, row->value.count));
+    if (row->content_type != NULL) strbuf_add(record, bytes_of(row->content_type));
     return disk_sort_add(&order->rows, bytes_make(row->key.data, row->key.count),
                          strbuf_bytes(record));
+}
+
+/* Returns a copy of the bytes that ends with a NUL. */
+static struct cli_bytes copy_of(struct bytes bytes, bool is_text)
+{
+    uint8_t *data = xcalloc(bytes.count + 1, 1);
+    if (bytes.count > 0) memcpy(data, bytes.data, bytes.count);
+    return (struct cli_bytes){data, bytes.count, is_text};
 }
 
 struct rounds {
@@ -62,16 +79,23 @@ static bool pass_record(void *context, struct bytes sort_key, struct bytes recor
 {
     (void)sort_key;
     const struct rounds *rounds = context;
-    const struct bytes line = bytes_skip(record, sizeof(uint64_t) + 1);
-    struct import_row row;
-    struct import_end end;
-    char reason[IMPORT_REASON_BYTES];
-    enum import_kind kind =
-        import_row_parse((const char *)line.data, line.count, &row, &end, reason);
-    if (kind != IMPORT_ROW) return report_error("a temporary file is damaged: %s", reason);
+    struct reader reader = reader_make(record);
+    struct record_head head = {};
+    const struct bytes stored = read_bytes(&reader, sizeof head);
+    if (!reader.failed) memcpy(&head, stored.data, sizeof head);
+    const struct bytes key = read_bytes(&reader, head.key_bytes);
+    const struct bytes value = read_bytes(&reader, head.value_bytes);
+    if (reader.failed) return report_error("a temporary file is damaged");
 
-    row.position = get_u64(record.data);
-    row.is_key_only = record.data[sizeof(uint64_t)] != 0;
+    const struct bytes type = bytes_skip(record, sizeof head + key.count + value.count);
+    struct import_row row = {.position = head.position,
+                             .key = copy_of(key, head.is_key_text),
+                             .value = copy_of(value, head.is_value_text),
+                             .content_type =
+                                 type.count > 0 ? (char *)copy_of(type, true).data : NULL,
+                             .ttl_s = head.ttl_s,
+                             .json_bytes = head.json_bytes,
+                             .is_key_only = head.is_key_only};
     return rounds->on_row(rounds->context, &row);
 }
 

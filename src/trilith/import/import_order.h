@@ -10,7 +10,7 @@
 #ifndef TRILITH_IMPORT_ORDER_H
 #define TRILITH_IMPORT_ORDER_H
 
-#include "disk_sort.h"
+#include "../export/disk_sort.h"
 #include "import_row.h"
 
 /* All zeros is the state before the first row. The fields are private. */

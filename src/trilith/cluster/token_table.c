@@ -5,7 +5,7 @@
 #include <string.h>
 #include <time.h>
 
-#include "cli.h"
+#include "cluster.h"
 #include "trilith/wire/token.h"
 
 #define TIME_TEXT_BYTES sizeof "9999-12-31T23:59:59Z"

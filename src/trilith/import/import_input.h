@@ -10,9 +10,9 @@
 
 #include <stdio.h>
 
-#include "../formats/env_file.h"
-#include "../formats/json_wrapper.h"
+#include "env_file.h"
 #include "import_format.h"
+#include "json_wrapper.h"
 #include "trilith/encoding/json.h"
 
 /* The largest value fits even if each byte is written as \u0000. */

@@ -6,7 +6,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "../formats/dialect.h"
+#include "dialect.h"
 #include "trilith/base/ascii.h"
 
 static const char *const format_names[] = {[IMPORT_EXPORT] = "export", [IMPORT_LINES] = "lines",

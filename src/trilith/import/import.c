@@ -136,8 +136,8 @@ static void refuse(struct import *import, uint64_t position, const char *reason)
     import->refused_count++;
     flockfile(stderr); /* The main thread must not draw the bar in between. */
     progress_clear(&import->progress);
-    (void)fprintf(stderr, "trilith: import: %s, %s %" PRIu64 ": %s\n", import->name,
-                  import_input_unit(&import->input), position, reason);
+    (void)report_error("%s, %s %" PRIu64 ": %s", import->name, import_input_unit(&import->input),
+                       position, reason);
     funlockfile(stderr);
 }
 
@@ -423,21 +423,20 @@ static enum trilith_status write_once(struct writer *writer, struct import_row *
                                       size_t rows_count, struct trilith_response *response)
 {
     struct import *import = writer->import;
-    (is_dry_run(import) ? import_row_make_reads : import_row_make_txn)(rows, rows_count,
-                                                                       &writer->body);
+    char *json = import_row_make_txn(rows, rows_count, is_dry_run(import));
     const struct trilith_write_options options = {.routing_key = rows[0].key.data,
                                                   .routing_key_bytes = rows[0].key.count};
     const struct retry retry = retry_begin(import->cli->timeout_ms);
     enum trilith_status status;
     do {
         uint64_t begin_ms = clock_monotonic_ms();
-        status = trilith_txn_json(writer->client, (const char *)writer->body.data,
-                                  writer->body.count, &options, response);
+        status = trilith_txn_json(writer->client, json, strlen(json), &options, response);
         record_pace(import, begin_ms, status, response);
         for (size_t i = 0; i < rows_count && status == TRILITH_UNKNOWN; i++) {
             rows[i].is_in_doubt = !is_dry_run(import);
         }
     } while (may_repeat(import, &retry, status, response));
+    free(json);
 
     if (status == (is_dry_run(import) ? TRILITH_OK : TRILITH_CONDITION_FAILED)) {
         if (!apply_results(import, rows, rows_count, response)) status = TRILITH_CONDITION_FAILED;
@@ -637,12 +636,10 @@ static void report_input(const struct import *import, const char *reason)
 static bool fail_copy(void)
 {
     int error = errno;
-    (void)fprintf(
-        stderr,
-        "trilith: import: temporary file in %s: %s; name a regular file as the input, or "
-        "set --temp-dir or TMPDIR to a directory with free space for a copy of the input\n",
+    return report_error(
+        "temporary file in %s: %s; name a regular file as the input, or set --temp-dir or TMPDIR "
+        "to a directory with free space for a copy of the input",
         output_file_temp_dir(), strerror(error));
-    return false;
 }
 
 static void draw_progress(struct import *import)
@@ -771,8 +768,7 @@ static bool import_rows(struct import *import)
 
 static void warn_of(const char *what, uint64_t count)
 {
-    if (count > 0)
-        (void)fprintf(stderr, "trilith: import: warning: %s: %" PRIu64 "\n", what, count);
+    if (count > 0) report_warning("%s: %" PRIu64, what, count);
 }
 
 static void print_summary(const struct import *import)
@@ -780,8 +776,8 @@ static void print_summary(const struct import *import)
     const struct import_input *input = &import->input;
     warn_of("tablets that are missing from the export", input->missing_count);
     if (input->format == IMPORT_ETCD) {
-        (void)fprintf(stderr, "trilith: import: warning: revisions start over, so running clients "
-                              "of etcd can miss changes; backup --etcd and restore avoid that\n");
+        report_warning("revisions start over, so running clients of etcd can miss changes; backup "
+                       "--etcd and restore avoid that");
     }
     warn_of("keys whose Consul flags are not imported", input->flags_count);
 
@@ -838,7 +834,7 @@ static int write_input(struct import *import, FILE *in)
     int code = TRILITH_ERROR;
     bool is_complete = import->pool != NULL && import_rows(import);
     if (import->pool == NULL) {
-        (void)fprintf(stderr, "trilith: import: threads cannot be created\n");
+        (void)report_error("threads cannot be created");
     } else if (is_ending(import) || import->has_sort_failed) {
         code = report_failure(import);
     } else {
@@ -881,19 +877,18 @@ int cli_import(struct cli *cli)
     char reason[IMPORT_REASON_BYTES];
     const char *format = cli->options->format;
     if (format != NULL && import_format_parse(format, reason) == IMPORT_UNKNOWN) {
-        (void)report_error("%s", reason);
-        return TRILITH_USAGE;
+        return report_exit(TRILITH_USAGE, "%s", reason);
     }
 
     const char *path = cli->args[0];
     bool is_stdin = strcmp(path, "-") == 0;
     const char *kind = !is_stdin && access(path, R_OK) == 0 ? backup_file_recognize(path) : NULL;
     if (kind != NULL) {
-        (void)report_error("%s is %s; `trilith restore FILE` loads a backup into a new cluster, "
+        return report_exit(TRILITH_USAGE,
+                           "%s is %s; `trilith restore FILE` loads a backup into a new cluster, "
                            "and `trilith export FILE - | trilith import -` copies its keys into "
                            "this one",
                            path, kind);
-        return TRILITH_USAGE;
     }
 
     if (cli_check_endpoints(cli, "import") != TRILITH_OK) return TRILITH_ERROR;
