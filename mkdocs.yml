@@ -47,8 +47,8 @@ nav:
       - Certificates: certificates.md
       - Monitoring: operations/monitor.md
       - Backing up: operations/backup.md
-      - Storing and protecting backups: operations/backup-storage.md
-      - Restoring: operations/restore.md
+      - Restoring and undeleting: operations/restore.md
+      - Disaster recovery: operations/disaster-recovery.md
       - Moving from etcd, and back: etcd-migration.md
       - Restarts and upgrades: operations/upgrade.md
       - Adding and replacing nodes: operations/members.md
@@ -56,8 +56,6 @@ nav:
       - Capacity: operations/capacity.md
       - Sharding: sharding.md
       - Troubleshooting: operations/troubleshoot.md
-      - Undelete: operations/undelete.md
-      - Disaster recovery: operations/disaster-recovery.md
   - Reference:
       - HTTP API: api.md
       - Administration API: admin-api.md
@@ -65,22 +63,21 @@ nav:
       - Older APIs: older-apis.md
       - trilith(1): trilith.1.md
       - trilithd(8): trilithd.8.md
-      - Sources of saved data: operations/sources.md
       - Limits: limits.md
       - Compatibility: compatibility.md
       - Glossary: glossary.md
   - Explanations:
       - Guarantees: guarantees.md
       - Threat model: threat-model.md
-      - How it is tested: correctness.md
       - Performance: performance.md
       - Experiments with Raft: experiments.md
-      - Design decisions: design.md
-      - Architecture: architecture.md
   - Development:
       - Contributing: source/CONTRIBUTING.md
+      - Architecture: architecture.md
+      - Design decisions: design.md
       - style.md
       - debugging.md
+      - How it is tested: correctness.md
       - testing/simulator.md
       - testing/system-tests.md
       - testing/integration.md

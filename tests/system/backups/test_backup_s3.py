@@ -1,5 +1,5 @@
 """Tests the package's scheduled backups and log archive under systemd, with SeaweedFS as an S3
-server, by the commands of docs/operations/backup-storage.md and restore.md.
+server, by the commands of docs/operations/backup.md and restore.md.
 
 Each test has a secured cluster on three machines, which is being written to. RELEASE and the images
 are those of test_package.py.
@@ -122,10 +122,10 @@ def start_cluster(manual, kind, path):
 
 
 def use_s3(manual, secret_key):
-    manual.follow("backup-storage.md", package.OBJECT_STORAGE, 1)
+    manual.follow("backup.md", package.OBJECT_STORAGE, 1)
     recipient = manual.cluster[0].run("age-keygen -y backup.key")
     manual.follow(
-        "backup-storage.md",
+        "backup.md",
         package.OBJECT_STORAGE,
         2,
         settings=f"endpoint=http://s3:8333 access_key=trilith secret_key={secret_key} "

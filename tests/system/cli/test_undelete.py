@@ -1,4 +1,4 @@
-"""Tests trilith history, export --at and the export of a backup, and follows docs/operations/undelete.md
+"""Tests trilith history, export --at and the export of a backup, and follows docs/operations/restore.md
 with and without shards."""
 
 import base64
@@ -16,7 +16,7 @@ from lib.balancer import Balancer
 from lib.cluster import BUILD, ROOT, wait_for
 from lib.secured import add_token, replace
 
-PAGE = os.path.join(ROOT, "docs", "operations", "undelete.md")
+PAGE = os.path.join(ROOT, "docs", "operations", "restore.md")
 
 
 class Settings:
@@ -57,7 +57,7 @@ def store(nodes, rows, *words):
 
 
 def follow_page(cluster):
-    """Runs the commands of docs/operations/undelete.md and checks the recovered keys. The remaining
+    """Runs the commands of the section "Undelete" and checks the recovered keys. The remaining
     output depends on sharding, and is checked by test_documents.py."""
     store(
         cluster.nodes,
@@ -67,9 +67,8 @@ def follow_page(cluster):
             "shop/plums": {"value": "30"},
         },
     )
-    commands = [
-        part for part in transcripts.parse(read(PAGE).decode()) if not isinstance(part, str)
-    ]
+    section = read(PAGE).decode().split("\n## Undelete")[1].split("\n## ")[0]
+    commands = [part for part in transcripts.parse(section) if not isinstance(part, str)]
     assert sum(command.endswith("| sort") for command, _ in commands) == 2
     for command, wanted in commands:
         variables = f"PATH={BUILD}:$PATH TRILITH_ENDPOINTS={cluster.view}"

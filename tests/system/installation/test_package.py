@@ -232,10 +232,10 @@ def back_up_on_schedule(manual):
             "systemctl is-active trilith-backup.timer; sudo systemctl stop trilith-backup.timer"
         )
     assert ".backup.zst " in manual.follow("backup.md", "Backups on a schedule")
-    manual.follow("backup-storage.md", OBJECT_STORAGE, 1)
+    manual.follow("backup.md", OBJECT_STORAGE, 1)
     recipient = first.run("age-keygen -y backup.key")
     manual.follow(
-        "backup-storage.md",
+        "backup.md",
         OBJECT_STORAGE,
         2,
         settings=f"endpoint=none access_key=none secret_key=none recipient={recipient}\n",
@@ -266,9 +266,9 @@ def restore_a_point_in_time(manual):
     moment = f"moment={first.run('date +@%s.%3N')}\n"
     manual.trilith("delete --prefix shop/")
     first.wait("trilith export --archive --prefix shop/ - | grep '\"keys\":0'")
-    changes = manual.follow("undelete.md", "From the log archive", 1).splitlines()
+    changes = manual.follow("restore.md", "From the log archive", 1).splitlines()
     deleted = next(line.split()[0] for line in changes if "deleted 'shop/stone'" in line)
-    manual.follow("undelete.md", "From the log archive", 2, settings=f"moment={deleted}\n")
+    manual.follow("restore.md", "From the log archive", 2, settings=f"moment={deleted}\n")
     assert manual.trilith("get shop/stone") == "shale"
     first.run("sudo systemctl stop trilith-archive")
     assert "is intact" in manual.follow("restore.md", "Choose the time", settings=moment)

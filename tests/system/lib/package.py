@@ -163,10 +163,10 @@ class Manual:
 
     def sign_and_archive(self, each=None):
         """Enables signatures on all machines, and the log archive on the machines `each`."""
-        self.follow("backup-storage.md", "Signing backups", 1)
+        self.follow("backup.md", "Signing backups", 1)
         for machine in self.cluster[1:]:
             self.cluster[0].run(f"scp signing.key {machine.name}:")
-        self.follow("backup-storage.md", "Signing backups", 2)
+        self.follow("backup.md", "Signing backups", 2)
         self.follow("backup.md", "The log archive", each=each)
 
     def trilith(self, words):

@@ -5,7 +5,7 @@ The nodes get their addresses from SOCKET_ADDRESS or ip_port, so tentative write
 
 - Two of three nodes are cut off: the third one accepts a write. Of two nodes with K=2 one is cut
   off: the other one accepts a write, and the first one has it after the heal.
-- Each row of the table in docs/older-apis.md: both sides write a key, one deletes it, both create
+- Each case that docs/older-apis.md describes: both sides write a key, one deletes it, both create
   it; the node that was alone is restarted, loses its disk, is removed.
 - The node that was alone is killed before, while and after it sends its writes: each that was
   acknowledged is committed exactly once, or dropped because a quorum had written its key.
