@@ -18,8 +18,8 @@ install_packages = $(srcdir)/scripts/install-packages --no-tests python3 openssl
 
 # A directory is distributed with all its files. debian and docker are listed by file, because a package build leaves
 # its output in the first, and docker/secure/private has secrets.
-EXTRA_DIST = .clang-format .dockerignore CHANGELOG.md CONTRIBUTING.md Dockerfile LICENSE README.md SECURITY.md \
-    compose.yml deploy docs examples mkdocs.yml scripts
+EXTRA_DIST = .clang-format .dockerignore CHANGELOG-EARLIER.md CHANGELOG.md CONTRIBUTING.md Dockerfile LICENSE \
+    README.md SECURITY.md compose.yml deploy docs examples mkdocs.yml scripts
 EXTRA_DIST += debian/changelog debian/control debian/copyright debian/libtrilith-dev.install \
     debian/libtrilith2.install debian/rules debian/source/format debian/trilith.conf debian/trilith.docs \
     debian/trilith.install debian/trilith.links debian/trilith.postinst debian/trilith.postrm debian/trilith.prerm \
