@@ -55,7 +55,7 @@ endif
 
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir;
 lint_tests = tests/lint/abi.py tests/lint/constants.py tests/lint/format.sh tests/lint/links.py tests/lint/new_code.py \
-    tests/lint/targets.py tests/lint/tidy.sh
+    tests/lint/manual_size.py tests/lint/targets.py tests/lint/tidy.sh
 TESTS = $(lint_tests) $(check_PROGRAMS)
 if !HAVE_CRITERION
 TESTS += tests/unit/no_criterion.sh

@@ -154,7 +154,10 @@ BUSYBOX = (
 FIRST = [
     Step("build", f"{BUILD} optimized", after=()),
     Step("build-unit", f"{BUILD} unit build"),
-    *(lint(name, after=()) for name in ("format.sh", "links.py", "new_code.py", "tidy.sh")),
+    *(
+        lint(name, after=())
+        for name in ("format.sh", "links.py", "manual_size.py", "new_code.py", "tidy.sh")
+    ),
     *(lint(name, after=("build",)) for name in ("abi.py", "constants.py", "targets.py")),
     simulator("sim-sample", first=1001, mixed=10),
     # The sample includes a seed in which LMDB fails to split a page of 4 KiB.
