@@ -1554,6 +1554,8 @@ paths:
                   stage: {$ref: '#/components/schemas/Stage'}
                   ready: {type: boolean}
                   reason: {type: string, description: Why the node is not ready}
+                  restoring: {type: boolean, description: Whether that reason is a restore that is awaited or not complete}
+                  claimed: {type: boolean, description: Whether that reason is that another cluster claims the node}
                   warning: {type: string, description: 'Present if another cluster keeps calling the node, if --view names nodes that are not members, if a store was set aside, or if a node without a cluster has refused peers for their secret'}
                   waits_for: {type: string}
                   caller:

@@ -321,6 +321,8 @@ uint32_t node_get_waiting_writes(const struct node *node, raft_group group,
 struct node_readiness {
     bool is_ready;
     char reason[NODE_TEXT_BYTES]; /* why the node is not ready; "" if it is */
+    bool is_restoring;            /* true if the reason is a restore that is not complete */
+    bool is_claimed;              /* true if the reason is that another cluster claims the node */
     raft_group group;             /* the group that the reason names, or UINT32_MAX */
     uint64_t without_leader;      /* the groups for which no leader with a quorum is known */
     uint64_t damaged;             /* groups whose table on this node is damaged */

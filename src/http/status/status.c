@@ -230,6 +230,8 @@ json_t *status_describe(struct http_server *server, bool has_hashes, bool is_bri
     node_get_readiness(server->node, &readiness);
     json_put_bool(root, "ready", readiness.is_ready);
     if (!readiness.is_ready) json_put_string(root, "reason", readiness.reason);
+    json_put_bool(root, "restoring", readiness.is_restoring);
+    json_put_bool(root, "claimed", readiness.is_claimed);
     json_put_groups(root, "without_leader", readiness.without_leader);
     const char *warning =
         node.warning[0] != '\0' ? node.warning : describe_security_warning(server, &node);

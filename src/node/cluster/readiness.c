@@ -162,8 +162,11 @@ static const char *find_process_obstacle(const struct node *node)
         return "diverged: this node's state differs from that of most replicas; empty its data "
                "directory";
     }
-    if (node_is_replaying(node)) return "replaying the log";
-    if (!node_is_restoring(node)) return NULL;
+    return node_is_replaying(node) ? "replaying the log" : NULL;
+}
+
+static const char *describe_restore(const struct node *node)
+{
     return node->membership.restore.stage == RESTORE_NONE
                ? "restoring: waiting for `trilith restore` (--await-restore)"
                : "restoring: a restore has begun and is not complete";
@@ -305,7 +308,11 @@ static bool assess(const struct node *node, struct node_readiness *out_readiness
     bool waits_for_leaders = false;
     if (obstacle != NULL) {
         set_reason(out_readiness, obstacle);
+    } else if (node_is_restoring(node)) {
+        out_readiness->is_restoring = true;
+        set_reason(out_readiness, describe_restore(node));
     } else if (node_is_claimed(node)) {
+        out_readiness->is_claimed = true;
         set_claim_reason(node, out_readiness);
     } else if (is_alone_in_view(node) && !node->readiness.has_checked_view) {
         set_reason(out_readiness, "asking the other nodes of the view for their cluster");
