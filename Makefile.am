@@ -78,6 +78,7 @@ include src/raft/local.mk
 include src/store/local.mk
 include src/kv/local.mk
 include src/placement/local.mk
+include src/diagnosis/local.mk
 include src/node/local.mk
 include src/net/local.mk
 include src/http/local.mk

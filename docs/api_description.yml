@@ -1759,7 +1759,7 @@ paths:
     get:
       operationId: getOverview
       tags: [node]
-      summary: Returns a report of every member; does not need a quorum
+      summary: Returns a report of every member, and the findings on the cluster's health; does not need a quorum
       description: >-
         A report has a member's status, the state of its replicas, and samples of its load, latency, disk and memory, taken
         every second. Reports contain no keys, values, hashes or names of tokens, and are reused for one to three seconds.
@@ -1771,10 +1771,15 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [served_by, time_ms, nodes]
+                required: [served_by, time_ms, nodes, findings]
                 properties:
                   served_by: {type: string}
                   time_ms: {type: integer, format: int64}
+                  findings:
+                    type: array
+                    minItems: 1
+                    items: {$ref: '#/components/schemas/Finding'}
+                    description: The most severe come first, and among these the causes. `trilith status` makes the same checks
                   nodes:
                     type: array
                     items:
@@ -4420,6 +4425,83 @@ components:
         write: {type: array, items: {type: string}, description: Prefixes}
         read_keys: {type: array, items: {type: string}, description: Single keys}
         write_keys: {type: array, items: {type: string}, description: Single keys}
+    Finding:
+      type: object
+      required: [severity, code, text, nodes, refuses_writes]
+      properties:
+        severity: {type: string, enum: [error, warning, progress, ok, info], description: 'From the most to the least severe; progress is a change that ends by itself'}
+        text: {type: string, description: 'One or two lines for people, which may change in any release'}
+        nodes: {type: array, items: {type: string}, description: 'The addresses of the members concerned, if the finding names any'}
+        refuses_writes: {type: boolean, description: 'Whether some or all writes through this node fail or wait. `trilith status` then exits with 5'}
+        code:
+          type: string
+          description: |
+            The check that has made the finding. A code keeps its meaning, and later releases may add codes.
+
+            | code | severity | meaning |
+            |---|---|---|
+            | `no_cluster` | warning, refuses writes | The node has not formed or joined a cluster yet |
+            | `forming` | warning, refuses writes | Groups wait for their first leader, or a joiner has not heard from one |
+            | `restoring` | error, refuses writes | The cluster waits for a restore, or a restore is not complete |
+            | `other_cluster` | error, refuses writes | Another cluster claims the only member |
+            | `no_quorum` | error, refuses writes | Too few voters of a cluster without shards are up |
+            | `shard_no_quorum` | error, refuses writes | Too few voters of some tablets of a shard are up |
+            | `too_damaged` | error, refuses writes | Too few replicas are both reachable and intact |
+            | `no_space` | error, refuses writes | Too few voters have free space |
+            | `read_only` | error, refuses writes | Some or all tablets have been made read-only |
+            | `membership_no_quorum` | warning | Group 0 has no quorum, so members cannot be changed |
+            | `below_quorum` | error, refuses writes | `can_lose` is negative; only a warning if no data group is affected |
+            | `table_damaged` | error | A table is damaged, and no intact copy is connected |
+            | `table_repairing` | warning | A damaged table is being repaired, or its repair needs more space |
+            | `log_full` | warning | The log of a damaged replica has no space left |
+            | `diverged` | error | A replica differs from most others |
+            | `replicas_differ` | warning | A replica has found another one with different data |
+            | `node_full` | warning | A node has no free space for new data |
+            | `tentative_writes` | info | A node holds tentative writes |
+            | `partitioned` | warning | Running nodes form sides without a link between them; `nodes` has all but the largest side |
+            | `unreachable` | warning | Members do not respond |
+            | `stopped` | info | Unreachable members were shut down on request |
+            | `still_heard` | info | The cluster counts unreachable members as up |
+            | `link_broken` | warning | Two running nodes have no connection |
+            | `no_leader` | warning, refuses writes | A cluster without shards waits for an election; only `progress` during a move |
+            | `shard_no_leader` | warning, refuses writes | Tablets of a shard wait for an election; only `progress` during a move |
+            | `cut_off` | warning, refuses writes | This node reaches no leader, but other nodes accept writes |
+            | `keys_locked` | warning | Transactions have locked keys for more than five seconds |
+            | `slow_disk` | warning | A log commit hangs, or fault injection slows the disk |
+            | `restarting` | warning | A node restarts repeatedly |
+            | `lagging` | warning | A replica makes no progress |
+            | `slow_commits` | warning | A node's log commits take far longer than those of other nodes |
+            | `drained` | info | A node leads only if no other node can |
+            | `disk_saturated` | warning | A disk needs more IOPS or bandwidth for this load |
+            | `leaving` | info | A member is being removed |
+            | `demoted` | info | A member has lost its votes |
+            | `replaced` | info | A member has been replaced |
+            | `new_store` | warning | A member's address has a new data directory |
+            | `replacement_paused` | info | The replacement of dead members is paused |
+            | `replacement_blocked` | warning | A dead member cannot be replaced now |
+            | `next_step` | info | The cluster will take this step by itself |
+            | `action_needed` | warning | The cluster cannot restore its tolerance without an operator |
+            | `move_blocked` | warning | Replicas cannot move to a node that is down or full |
+            | `moving` | progress | Replicas are being added, moved or removed |
+            | `not_ready` | warning | A node is not ready; only `info` if another finding may be the cause |
+            | `all_up` | ok | All nodes are up and healthy, and the cluster can lose one |
+            | `no_redundancy` | warning | All nodes are up and healthy, but the cluster cannot lose one |
+            | `node_warning` | warning | A node has a `warning` in its status |
+            | `secrets_differ` | warning | The members use or accept different secrets |
+            | `reload_failed` | warning | A node cannot use its secret file or a TLS file |
+            | `node_open` | warning | A node admits requests without a token, unlike others |
+            | `cluster_open` | info | All nodes admit requests without a token |
+            | `upgrade_unfinished` | warning | All members know newer formats than the cluster uses |
+            | `job_aborted` | info | A node has aborted a job within a day; a warning if that has left a table unverified |
+            | `can_lose` | info | The number of nodes that may still fail |
+            | `tolerance_limited` | info | The groups that determine that number |
+            | `must_return` | info | The missing voters of the groups without a quorum |
+            | `recovery` | info | The procedure to follow if these cannot return |
+            | `no_zone` | warning | Some members have no zone, unlike others |
+            | `zone_dependent` | warning | The cluster would not survive the loss of one zone |
+            | `zones_spread` | info | No group depends on a single zone |
+            | `backup` | info | The last backup of a schedule; a warning if it is overdue or missing |
+            | `archive` | info | The newest restore point of a log archive; a warning if it is overdue or missing |
     Lagging:
       type: array
       items: {type: string}

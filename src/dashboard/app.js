@@ -46,7 +46,7 @@ const state = {
     group: DATA_GROUP, // The group that the Raft view shows.
     cluster: null, // The result of model.js for the last overview that described the cluster.
     members: null, // The same for the last overview of any kind.
-    failure: null, // A finding of summary.js that says why the last poll has failed, or null.
+    failure: null, // A kind and a sentence that says why the last poll has failed, or null.
     isOld: false, // True if `cluster` can no longer be taken for the present.
     nowMs: 0, // The time on the node's clock.
     caller: null, // The token's name and right, as in /v1/status; null until they are known.

@@ -2,7 +2,8 @@
  *
  * Each report is true for one instant, but the instants differ, and in a partition the nodes
  * contradict each other. So each fact is taken from the node that knows it best, which for a group
- * is its leader. This module does not touch the page.
+ * is its leader. The node judges the cluster's health, and sends the findings. This module does not
+ * touch the page.
  */
 
 export const MEMBERS_GROUP = 0;
@@ -62,6 +63,7 @@ function describeNode({address, reachable, reason, age_ms: ageMs, report}, overv
         isReporting,
         isUnreachable: !isReporting,
         isStopped: reason === "stopped",
+        codes: overview.findings.filter(({nodes}) => nodes.includes(address)).map(({code}) => code),
         report, // The last report stays when the node becomes unreachable.
         sample: isReporting ? report.samples.at(-1) : undefined,
         reportedMs: report && overview.time_ms - ageMs,
@@ -94,16 +96,6 @@ export function isLinked(a, b) {
 }
 
 export const pairsOf = nodes => nodes.flatMap((a, i) => nodes.slice(i + 1).map(b => [a, b]));
-
-/* Divides the nodes into sets that have no link to each other. The smallest set comes first. */
-function sidesOf(nodes) {
-    let sides = [];
-    for (const node of nodes) {
-        const joined = sides.filter(side => side.some(other => isLinked(node, other)));
-        sides = [...sides.filter(side => !joined.includes(side)), [...joined.flat(), node]];
-    }
-    return sides.sort((a, b) => a.length - b.length);
-}
 
 // ---- groups ----
 
@@ -152,9 +144,6 @@ function describeGroup(id, nodes, tablet, shard, nonVoters) {
         nonVoters: learners.filter(address => nonVoters.includes(address)),
         peers: witness?.peers ?? [],
         canLose: verdict?.can_lose,
-        mustReturn: (!leader && verdict?.must_return) || [],
-        // Without the voters, the count includes every possible voter.
-        mustReturnCount: (verdict?.voters_known && verdict.must_return_count) || 1,
         refusesData: (witness?.space ?? "ok") !== "ok",
         intentAgeMs: largest(replicas.map(replica => replica.intent_age_ms)) ?? 0,
         replicas,
@@ -234,7 +223,6 @@ function describeMove(report, groups, previous) {
         bytesToFill: sum(shards.map(shard => shard.bytes_to_fill)),
         replicasLeft,
         replicasLeftMax: moves ? Math.max(previous?.replicasLeftMax ?? 0, replicasLeft) : 0,
-        obstacles,
         isBlocked:
             replicasToFill === 0 &&
             (obstacles.length > 0 || groups.some(group => group.state === "lost")),
@@ -263,7 +251,6 @@ export function describeCluster(overview, previous) {
         );
         node.member = cluster.members[node.positions[0]];
         node.epoch = cluster.placement_epoch;
-        node.lacksZone = node.member?.zone === null && cluster.members.some(({zone}) => zone);
     }
     const nonVoters = addressesOf(cluster.members.filter(({role}) => role === "non_voter"));
     const groups = (isFormed ? [MEMBERS_GROUP, ...dataIds] : []).map(id =>
@@ -276,12 +263,6 @@ export function describeCluster(overview, previous) {
         ),
     );
     markForming(groups, cluster.placement_epoch, previous);
-    // The leader of group 0 knows of more faults, but its report has no members in a large cluster.
-    const leader = reporting.find(node => node.address === groups[MEMBERS_GROUP]?.leader);
-    const observed = leader?.report.cluster.members ?? cluster.members;
-    for (const node of nodes) {
-        node.fault = observed.find(({address}) => address === node.address)?.fault ?? null;
-    }
     const isForming = groups.some(group => group.state === "forming");
     const self = nodes.find(node => node.isSelf);
     return {
@@ -290,32 +271,19 @@ export function describeCluster(overview, previous) {
         reporting,
         self,
         selfState: selfStateOf(self, reporting),
-        sides: sidesOf(reporting),
+        findings: overview.findings,
         isFormed,
-        isForming,
         isSharded,
         isLarge: cluster.members.length > SMALL_NODES_MAX,
         zones: zonesOf(nodes),
-        survivesZoneLoss: cluster.survives_zone_loss ?? null, // Null without zones, or if unknown.
-        // Without any schedule, one row says that there is no backup.
-        backups: cluster.backups ?? [],
-        archives: cluster.archives ?? [],
         groups,
         dataGroups: groups.filter(({id}) => id !== MEMBERS_GROUP),
         shards: cluster.shards,
         canLose: isFormed && !isForming ? Math.min(...groups.map(group => group.canLose)) : null,
         epoch: cluster.placement_epoch,
         ...describeMove(cluster, groups, previous),
-        replacement: (leader?.report.cluster ?? cluster).replacement ?? {},
     };
 }
-
-export const hasSlowDisk = ({fault, member, report: {status}}) =>
-    fault === "slow_disk" ||
-    member?.slow_commits ||
-    status.disk.log_commit_slow ||
-    status.disk.saturated ||
-    status.faults?.slow_disk_ms > 0;
 
 /* Returns the snapshots that the node is receiving, each with `group` and `percent`. */
 export function incomingOf(node) {

@@ -2,35 +2,27 @@
 
 import {$, badge, classes, html, update} from "./dom.js";
 import {age, count, duration, latency, plural, size} from "./format.js";
-import {
-    DATA_GROUP,
-    addressesOf,
-    hasSlowDisk,
-    incomingOf,
-    largest,
-    replicaOf,
-    sum,
-    wholeSum,
-} from "./model.js";
+import {DATA_GROUP, addressesOf, incomingOf, largest, replicaOf, sum, wholeSum} from "./model.js";
 
 const KINDS = ["bad", "warn", "busy", "good"];
 const LARGE_ROWS_MAX = 8; // The nodes of a large cluster that are listed unless all are wanted.
 
 /* Returns the kind and the name of the node's condition, and possibly an explanation. */
-function conditionOf(node, {sides}) {
+function conditionOf(node) {
     if (node.isStopped) return ["warn", "shut down"];
     if (node.isUnreachable) return ["bad", "unreachable"];
     const {status} = node.report;
     const [incoming] = incomingOf(node);
-    if (status.groups.some(group => group.digests === "diverged")) return ["bad", "diverged"];
-    if (status.groups.some(group => group.table !== "ok")) return ["bad", "damaged table"];
-    if (status.disk.space === "disk_full") return ["bad", "disk full"];
-    if (status.disk.space === "map_full") return ["bad", "map full"];
-    if (!sides.at(-1).includes(node)) return ["warn", "cut off"];
+    const has = (...codes) => codes.some(code => node.codes.includes(code));
+    if (has("diverged")) return ["bad", "diverged"];
+    if (has("table_damaged", "table_repairing")) return ["bad", "damaged table"];
+    if (has("node_full")) return ["bad", status.disk.space.replace("_", " ")];
+    if (has("partitioned")) return ["warn", "cut off"];
     if (incoming) return ["busy", `copying, ${incoming.percent} %`];
-    if (!status.ready) return ["warn", "not ready", status.reason];
-    if (hasSlowDisk(node)) return ["warn", "slow disk"];
-    if (node.fault === "restarting" || node.fault === "lagging") return ["warn", node.fault];
+    if (has("not_ready")) return ["warn", "not ready", status.reason];
+    if (has("slow_disk", "slow_commits", "disk_saturated")) return ["warn", "slow disk"];
+    if (has("restarting")) return ["warn", "restarting"];
+    if (has("lagging")) return ["warn", "lagging"];
     if (node.member?.role === "leaving") return ["busy", "leaving"];
     if (node.member?.role === "learner") return ["busy", "joining"];
     return ["good", "up", status.warning];
@@ -56,7 +48,7 @@ function roleOf(node, {isSharded, dataGroups}) {
 }
 
 function nodeRow(node, {cluster, nowMs, isOld}) {
-    const last = conditionOf(node, cluster);
+    const last = conditionOf(node);
     const [kind, condition, explanation] = isOld ? ["note", "unknown", `was: ${last[1]}`] : last;
     const {sample = {}} = node;
     const status = node.isReporting ? node.report.status : undefined;
@@ -79,7 +71,7 @@ function nodeRow(node, {cluster, nowMs, isOld}) {
             {scope: "row"},
             node.address,
             node.member?.zone && html("span", {class: "note"}, ` ${node.member.zone}`),
-            node.lacksZone && html("span", {class: "note"}, " no zone"),
+            node.codes.includes("no_zone") && html("span", {class: "note"}, " no zone"),
             node.member?.drained && html("span", {class: "note"}, " drained"),
         ),
         html(
@@ -134,7 +126,7 @@ function zoneRow({name, nodes}, {cluster: {dataGroups}, isOld}) {
 /* A large cluster lists its nodes by the severity of their condition, and then by shard. */
 function listedNodes(cluster) {
     if (!cluster.isLarge) return cluster.nodes;
-    const severityOf = node => KINDS.indexOf(conditionOf(node, cluster)[0]);
+    const severityOf = node => KINDS.indexOf(conditionOf(node)[0]);
     const shardOf = node => node.member?.shard ?? Number.MAX_SAFE_INTEGER;
     const nodes = [...cluster.nodes].sort(
         (a, b) => severityOf(a) - severityOf(b) || shardOf(a) - shardOf(b),

@@ -3,7 +3,6 @@
 import {$, badge, classes, html, spoken, update} from "./dom.js";
 import {count, duration, list, plural, size} from "./format.js";
 import {incomingOf, largest, replicaOf, sum, wholeSum} from "./model.js";
-import {describeObstacle} from "./summary.js";
 
 const ZONE_COLUMNS_MAX = 5;
 
@@ -209,8 +208,10 @@ function showMap(cluster) {
 
 /* A node that has just failed is neither counted as up nor named as an obstacle. So the copies are
  * known to be complete only while all nodes and leaders report. */
-function describeProgress({nodes, groups, obstacles, replicasToFill, bytesToFill}) {
-    const sentences = obstacles.map(describeObstacle);
+function describeProgress({nodes, groups, findings, replicasToFill, bytesToFill}) {
+    const sentences = findings
+        .filter(({code}) => code === "move_blocked")
+        .map(({text}) => text.replaceAll("`", ""));
     if (replicasToFill > 0) {
         const amount = `${plural(replicasToFill, "replica")} (${size(bytesToFill)})`;
         sentences.push(`${amount} must still be copied.`);

@@ -100,7 +100,8 @@ trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c sr
     src/trilith/shell/shell_complete.c src/trilith/shell/shell_editor.c src/trilith/shell/shell_line.c \
     src/trilith/shell/shell_verbs.c
 trilith_CPPFLAGS = $(libcli_a_CPPFLAGS)
-trilith_LDADD = libcli.a libbackup.a libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libencoding.a libbase.a \
+trilith_LDADD = libcli.a libbackup.a libdiagnosis.a libtrilith.a libkv.a libstore.a libwire.a libsecurity.a \
+    libencoding.a libbase.a \
     $(CURL_LIBS) $(JANSSON_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) \
     $(OPENSSL_LIBS) $(PROTOBUF_C_LIBS) -lm
 

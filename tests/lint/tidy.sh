@@ -61,7 +61,7 @@ errors=$(
     # shellcheck disable=SC2086 # The list is split into files.
     awk '
         BEGIN {
-            n = split("base encoding security wire raft store kv placement node net http trilithd", order, " ")
+            n = split("base encoding security wire raft store kv placement diagnosis node net http trilithd", order, " ")
             for (i = 1; i <= n; i++) rank[order[i]] = i
             confined["lmdb.h"] = "store"
             confined["uv.h"] = "net http trilithd bench"
@@ -90,6 +90,10 @@ errors=$(
                 print where "layering: " name " is private to another layer; use a header of include/trilith"
             if (name ~ /^trilith\/http\// && !listed("http trilithd", module))
                 print where name " is confined to: http trilithd"
+            # Both programs link the diagnosis. It formats text and times, but reads no clock and does no I/O.
+            if (module == "diagnosis" && name ~ /^(unistd\.h$|trilith\/)/ &&
+                (name !~ /^trilith\/(base|wire|diagnosis)\// || name == "trilith/base/clock.h"))
+                print where "layering: diagnosis may not include " name
             if (name == "h2o.h" && FILENAME !~ /^src\/http\/(protocol\/|server\.c)/)
                 print where "h2o.h is confined to src/http/protocol and src/http/server.c"
             if (path[1] == "src" && index(impure, " " name " ") && index(pure, " " module " "))

@@ -163,6 +163,14 @@ tests_unit_test_placement_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=malloc -Wl,--wrap=f
 tests_unit_test_placement_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(CRITERION_CFLAGS)
 tests_unit_test_placement_LDADD = libplacement.a libraft.a libwire.a libbase.a $(XXHASH_LIBS) $(UNIT_LIBS)
 
+# ---- diagnosis ----
+check_PROGRAMS += tests/unit/test_diagnosis
+tests_unit_test_diagnosis_SOURCES = tests/unit/diagnosis/test_diagnosis.c
+tests_unit_test_diagnosis_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) \
+    -DTL_SRCDIR='"$(abs_top_srcdir)"'
+tests_unit_test_diagnosis_LDADD = libdiagnosis.a libbase.a $(JANSSON_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
+EXTRA_DIST += tests/unit/diagnosis/recorded.jsonl
+
 # ---- node ----
 check_PROGRAMS += tests/unit/test_node
 tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/node/test_node_defrag.c \
@@ -239,7 +247,8 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
     tests/unit/http/test_http_watch.c tests/unit/http/fake_node.h tests/unit/http/http_client.h
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \
     $(NGHTTP2_CFLAGS) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
-tests_unit_test_http_LDADD = libhttp.a libnet.a libstore.a libwire.a libsecurity.a libencoding.a libbase.a \
+tests_unit_test_http_LDADD = libhttp.a libnet.a libdiagnosis.a libstore.a libwire.a libsecurity.a \
+    libencoding.a libbase.a \
     $(H2O_LIBS) $(UV_LIBS) $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
 
 check_PROGRAMS += tests/unit/test_http2_memory

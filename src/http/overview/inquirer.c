@@ -13,6 +13,8 @@
 
 #include "overview.h"
 
+#include <jansson.h>
+
 #include "trilith/base/alloc.h"
 #include "trilith/encoding/json_reader.h"
 
@@ -24,6 +26,9 @@
 #define ROUND_HISTORIES 2u
 #define ROUNDS_COUNT (ROUND_HISTORIES + 4u)
 #define HISTORY_KEPT_MS 5000u
+#define PARSED_KEPT_MS 5000u
+/* The share of a turn's budget that parsing a byte of a report uses, in bytes. */
+#define PARSE_COST 4u
 /* A failure that takes longer marks the member as slow; a refused connection fails sooner. */
 #define SLOW_FAILURE_MS 100u
 #define SLOW_KEPT_MS 5000u
@@ -71,10 +76,16 @@ static void round_forget_merged(struct round *round)
     free(TL_TAKE(&round->merged));
 }
 
+static void respondent_drop_reply(struct respondent *respondent)
+{
+    buf_release(TL_TAKE(&respondent->reply));
+    json_decref(TL_TAKE(&respondent->report));
+}
+
 static void round_clear(struct round *round)
 {
     for (uint32_t i = 0; i < round->respondents_count; i++)
-        buf_release(round->respondents[i].reply);
+        respondent_drop_reply(&round->respondents[i]);
     round_forget_merged(round);
     round->respondents_count = 0;
     round->begun_ns = 0;
@@ -103,13 +114,24 @@ void inquirer_outdate(struct http_server *server)
  * flight (invariant 1). */
 static void round_drop_replies(struct round *round)
 {
-    for (uint32_t i = 0; i < round->respondents_count; i++) {
-        buf_release(TL_TAKE(&round->respondents[i].reply));
+    for (uint32_t i = 0; i < round->respondents_count; i++)
+        respondent_drop_reply(&round->respondents[i]);
+}
+
+/* Frees a batch of parsed reports, because freeing all of them would take too long for one turn. */
+static void round_drop_parsed(struct round *round)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < round->respondents_count && count < ROUND_BATCH_MAX; i++) {
+        count += round->respondents[i].report != NULL;
+        json_decref(TL_TAKE(&round->respondents[i].report));
     }
 }
 
 void inquirer_expire(struct http_server *server)
 {
+    struct round *reports = &server->inquirer->rounds[ROUND_REPORTS];
+    if (ms_since(reports->begun_ns) > PARSED_KEPT_MS) round_drop_parsed(reports);
     for (uint32_t i = ROUND_HISTORIES; i < ROUNDS_COUNT; i++) {
         struct round *round = &server->inquirer->rounds[i];
         if (ms_since(round->begun_ns) > HISTORY_KEPT_MS) round_drop_replies(round);
@@ -177,7 +199,7 @@ static void respondent_end(struct round *round, struct respondent *respondent, e
      * state. */
     if (reply == NULL) return;
     round_forget_merged(round);
-    buf_release(respondent->reply);
+    respondent_drop_reply(respondent);
     respondent->reply = reply;
     respondent->samples = samples;
     respondent->raft = raft;
@@ -232,6 +254,7 @@ static void round_add(struct round *round, struct round *before, raft_id id, con
         if (before->respondents[i].id != id) continue;
         *respondent = before->respondents[i];
         before->respondents[i].reply = NULL;
+        before->respondents[i].report = NULL;
     }
     (void)text_format(respondent->address, sizeof respondent->address, "%s", address);
 }
@@ -341,6 +364,24 @@ static struct round *round_find(struct inquirer *inquirer, const struct inquirin
     return round_is_fresh(oldest) ? NULL : oldest;
 }
 
+/* Parses new reports while the turn has budget, and returns whether it has parsed all. Each report
+ * is parsed only once, however many clients ask. */
+static bool round_parse_reports(struct exchange *exchange, struct round *round)
+{
+    for (uint32_t i = 0; i < round->respondents_count && round->kind == INQUIRY_REPORT; i++) {
+        struct respondent *respondent = &round->respondents[i];
+        if (respondent->report != NULL || !respondent_is_reachable(round, respondent)) continue;
+        if (!http_turn_has_budget(exchange->server)) return false;
+
+        /* Valid JSON fails here if it has a huge number or a NUL. */
+        json_t *report =
+            json_loadb((const char *)respondent->reply->data, respondent->reply->count, 0, NULL);
+        respondent->report = report != NULL ? report : json_null();
+        exchange_use_turn(exchange, PARSE_COST * (size_t)respondent->reply->count);
+    }
+    return true;
+}
+
 static void poll_round(struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
@@ -363,7 +404,7 @@ static void poll_round(struct exchange *exchange)
 
     if (round == NULL || round_is_awaited(round)) {
         exchange_sleep(exchange, poll_round);
-    } else if (!http_turn_has_budget(server)) {
+    } else if (!round_parse_reports(exchange, round) || !http_turn_has_budget(server)) {
         exchange_pause(exchange, poll_round);
     } else {
         inquiring->on_round(exchange, round, inquiring->context);

@@ -6,12 +6,15 @@
 #include <time.h>
 
 #include "trilith/base/alloc.h"
+#include "trilith/diagnosis/diagnosis.h"
 
 #define NS_PER_MS 1000000u
 #define EVENTS_LIMIT_DEFAULT 100u
 #define EVENTS_LIMIT_MAX 1000u
 #define OBSERVERS_NAMED_MAX 5u
 #define RESPONDENT_HEAD_BYTES 256u /* the typical size of the JSON around a reply */
+/* The share of a turn's budget that the diagnosis uses for each member, in bytes. */
+#define DIAGNOSIS_COST_BYTES 1024u
 
 /* Begins a response for the replies of a round. All memory is reserved at once, so that the replies
  * are copied only once. */
@@ -48,6 +51,38 @@ static void add_respondent_head(struct text *text, const struct http_server *ser
 
 /* ---- /v1/overview ---- */
 
+/* Returns a new array with the findings of the reachable members' reports. */
+static json_t *describe_findings(struct exchange *exchange, const struct round *round)
+{
+    const struct http_server *server = exchange->server;
+    struct node_report reports[1 + CLUSTER_MEMBERS_MAX] = {};
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
+        const struct respondent *respondent = &round->respondents[i];
+        const json_t *parsed =
+            respondent_is_reachable(round, respondent) ? respondent->report : NULL;
+        reports[1 + i] = (struct node_report){
+            .address = respondent->address,
+            .status = json_object_get(parsed, "status"),
+            .cluster = json_object_get(parsed, "cluster"),
+            .is_endpoint = respondent->id == node_self(server->node),
+            .is_stopped = observer_is_stopped(server, respondent->id),
+        };
+        if (reports[1 + i].is_endpoint) reports[0] = reports[1 + i];
+    }
+
+    /* The first report lists the members. A node that has been removed is not in the round. */
+    json_t *own = reports[0].cluster == NULL ? cluster_describe(server, false) : NULL;
+    if (own != NULL) reports[0].cluster = own;
+
+    struct diagnosis diagnosis;
+    diagnose(reports, 1 + round->respondents_count, &diagnosis);
+    json_t *findings = diagnosis_describe(&diagnosis);
+    diagnosis_deinit(&diagnosis);
+    json_decref(own);
+    exchange_use_turn(exchange, (size_t)round->respondents_count * DIAGNOSIS_COST_BYTES);
+    return findings;
+}
+
 static void on_reports(struct exchange *exchange, struct round *round, const void *context)
 {
     (void)context;
@@ -67,7 +102,11 @@ static void on_reports(struct exchange *exchange, struct round *round, const voi
         text_add_string(&text, "}");
     }
 
-    text_add_string(&text, "]}");
+    json_t *findings = describe_findings(exchange, round);
+    text_add_string(&text, "],\"findings\":");
+    text_add_document(&text, findings);
+    text_add_string(&text, "}");
+    json_decref(findings);
     respond_json(exchange, 200, &text);
 }
 

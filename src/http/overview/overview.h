@@ -76,6 +76,8 @@ struct respondent {
     /* The JSON arrays "samples" and "raft" of a report or history; both point into `reply`. */
     struct bytes samples;
     struct bytes raft;
+    /* Owned; the parsed `reply` of a round of reports, or NULL until a request needs it. */
+    struct json_t *report;
     uint64_t replied_ns;
     uint64_t inquiry_id; /* the id of the inquiry in flight, or 0 */
     uint64_t asked_ns;
@@ -107,8 +109,9 @@ typedef void (*inquirer_on_passed)(struct exchange *exchange, const char *addres
 
 void inquirer_create(struct http_server *server);
 void inquirer_destroy(struct http_server *server);
-/* Calls on_round, now or later, with recent replies of all members to the inquiry. Responds with
- * 429 instead if other clients keep all rounds busy. */
+/* Calls on_round, now or later, with recent replies of all members to the inquiry. The reports of
+ * reachable members are then parsed. Responds with 429 instead if other clients keep all rounds
+ * busy. */
 void inquirer_ask(struct exchange *exchange, enum inquiry_kind kind, raft_group group,
                   inquirer_on_round on_round, const void *context);
 /* Sends INQUIRY_FAULT to the member with this address, and calls on_passed now or later. Responds
@@ -119,7 +122,7 @@ void inquirer_pass_fault(struct exchange *exchange, struct bytes address, struct
 void inquirer_announce_stop(struct http_server *server);
 /* Makes the next request for reports begin a new round. */
 void inquirer_outdate(struct http_server *server);
-/* Frees the cached histories that no client has asked for recently. */
+/* Frees the cached histories and parsed reports that no client has asked for recently. */
 void inquirer_expire(struct http_server *server);
 /* Handles the end of an inquiry. This is inquiry_handlers.on_end, and `context` is the server. */
 void inquirer_on_end(void *context, uint64_t id, enum inquiry_end end, struct bytes reply);

@@ -333,7 +333,7 @@ static int add_dumped(const char *data, size_t count, void *context)
 void text_add_document(struct text *text, const struct json_t *json)
 {
     int err = json_dump_callback(json, add_dumped, text, JSON_COMPACT);
-    TL_ASSERT(err == 0);
+    TL_ASSERT(err == 0 || text->is_refused);
 }
 
 /* The response to a change is never refused for lack of memory, because 429 would mean that nothing

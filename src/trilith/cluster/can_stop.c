@@ -78,7 +78,7 @@ static const char *find_defect(const struct check *check, const struct cli_membe
         return "its store is being replaced";
     }
 
-    if ((cli_damaged_groups(member->status) >> id & 1) != 0) return "its table is damaged";
+    if ((document_damaged_groups(member->status) >> id & 1) != 0) return "its table is damaged";
     if (!json_is_true(json_object_get(member->status, "ready"))) return "it is not ready";
     if (cli_find_group(member->cluster, id) == NULL) return "it has no replica";
     const json_t *group = cli_find_group(leader->cluster, id);
@@ -86,12 +86,12 @@ static const char *find_defect(const struct check *check, const struct cli_membe
         return "its state differs from the leader's";
 
     /* A group that is already full must not prevent the restarts that give it more space. */
-    bool accepts_data = id > 0 && !cli_is_out_of_space(group);
+    bool accepts_data = id > 0 && !document_is_out_of_space(group);
     const json_t *disk = json_object_get(member->status, "disk");
     if (accepts_data && !json_is_string(json_object_get(disk, "space"))) {
         return "it does not report its free space";
     }
-    if (accepts_data && cli_is_out_of_space(disk)) {
+    if (accepts_data && document_is_out_of_space(disk)) {
         return "it has no free space for new data";
     }
 
@@ -111,7 +111,7 @@ static bool is_stopped(const struct check *check, const char *address)
 {
     if (check->zone == NULL) return strcmp(address, check->address) == 0;
     const struct cli_member *member = cli_survey_find(&check->survey, address);
-    return member != NULL && strcmp(cli_zone_of(member->entry), check->zone) == 0;
+    return member != NULL && strcmp(document_zone_of(member->entry), check->zone) == 0;
 }
 
 /* Returns whether some member to be stopped has a replica of the group, or may have one. Every
@@ -168,7 +168,7 @@ static enum obstacle check_voters(struct check *check, const struct cli_member *
     MEMBER_SET_FOR_EACH (i, counted) {
         struct member_set linked = counted;
         MEMBER_SET_FOR_EACH (k, counted) {
-            if (i == k || !cli_is_link_down(&members[i], &members[k])) continue;
+            if (i == k || !cli_is_link_down(&check->survey, i, k)) continue;
             member_set_remove(&linked, k);
             cli_json_put(uncounted, members[i].address,
                          json_string("its link to another voter is broken"));
@@ -236,8 +236,7 @@ static int code_of(const struct check *check)
 static int run_check(struct cli *cli, struct check *check)
 {
     cli_survey_end(&check->survey);
-    int code = cli_survey_begin(cli, VERB, &check->survey);
-    if (code == TRILITH_OK) code = cli_survey_check(cli, VERB, &check->survey);
+    int code = cli_get_cluster(cli, VERB, &check->survey);
     if (code != TRILITH_OK) return code;
 
     if (check->survey.members_count == 0) {
@@ -310,7 +309,7 @@ static void print_text(const struct check *check)
     {
         (void)printf("%s does not count: %s.\n", address, json_string_value(defect));
     }
-    cli_print_must_return(check->survey.cluster);
+    cli_print_findings(&check->survey, TOPIC_MUST_RETURN);
 }
 
 int cli_can_stop(struct cli *cli)
@@ -324,7 +323,6 @@ int cli_can_stop(struct cli *cli)
         code = run_check(cli, &check);
     }
     if (code == TRILITH_OK) {
-        cli_correct_cluster(&check.survey);
         (cli->format == CLI_FORMAT_JSON ? print_json : print_text)(&check);
         code = code_of(&check);
     }

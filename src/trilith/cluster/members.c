@@ -43,15 +43,15 @@ static void add_member(struct cli_table *table, const json_t *cluster,
     cli_table_set(table, row, column++, "%s", cli_json_text(entry, "store_id"));
     cli_table_set(table, row, column++, "%s", cli_json_text(member->status, "version"));
     if (cli_is_sharded(cluster)) cli_table_set_shard(table, row, column++, entry);
-    if (cli_has_zones(cluster)) cli_table_set_zone(table, row, column, entry);
+    if (document_has_zones(cluster)) cli_table_set_zone(table, row, column, entry);
 }
 
 /* Returns the position of the member's row in a large cluster: members with problems come first,
  * and the others follow by shard, with the spares last. */
-static unsigned long long rank_of(const struct cli_member *member)
+static unsigned long long rank_of(const struct cli_survey *survey, const struct cli_member *member)
 {
     unsigned long long shard = cli_json_number(member->entry, "shard");
-    if (cli_has_problem(member)) return 0;
+    if (cli_has_problem(survey, member)) return 0;
     return shard >= 1 && shard <= TABLETS_COUNT ? shard : TABLETS_COUNT + 1;
 }
 
@@ -61,23 +61,21 @@ static void print_members(const struct cli_survey *survey)
     static const char *const heads[] = {"ADDRESS", "ROLE", "LIVE", "STORE", "VERSION", "SHARD"};
     static struct cli_table table;
     bool is_sharded = cli_is_sharded(cluster);
-    bool is_large = cli_is_large(cluster);
+    bool is_large = document_is_large(cluster);
     bool has_non_voters = false;
 
     cli_table_begin(&table, heads, is_sharded ? 6 : 5);
-    if (cli_has_zones(cluster)) cli_table_set(&table, 0, table.columns_count, "ZONE");
+    if (document_has_zones(cluster)) cli_table_set(&table, 0, table.columns_count, "ZONE");
     for (unsigned long long rank = 0; rank <= TABLETS_COUNT + 1; rank++) {
         for (size_t i = 0; i < survey->members_count; i++) {
             const struct cli_member *member = &survey->members[i];
-            if ((is_large ? rank_of(member) : 0) == rank) add_member(&table, cluster, member);
+            if ((is_large ? rank_of(survey, member) : 0) == rank)
+                add_member(&table, cluster, member);
             has_non_voters |= has_role(member->entry, "non_voter");
         }
     }
     cli_table_print(&table);
-    for (size_t i = 0; i < survey->members_count; i++) {
-        char text[CLI_DRAIN_TEXT_BYTES];
-        if (cli_describe_drain(survey->members[i].entry, text)) (void)puts(text);
-    }
+    cli_print_findings(survey, TOPIC_DRAIN);
 
     if (is_large) {
         (void)printf("\n");
@@ -87,8 +85,8 @@ static void print_members(const struct cli_survey *survey)
         (void)printf("ROLE is the role in the membership group. A non-voter there still votes in "
                      "its own tablets.\n");
     }
-    cli_print_zone_survival(cluster);
-    cli_print_replacement(cluster);
+    cli_print_findings(survey, TOPIC_ZONES);
+    cli_print_findings(survey, TOPIC_REPLACEMENT);
 }
 
 static int list(struct cli *cli)
@@ -97,7 +95,7 @@ static int list(struct cli *cli)
     int code = cli_get_cluster(cli, "members", &survey);
     if (code == TRILITH_OK && cli->format != CLI_FORMAT_JSON) {
         print_members(&survey);
-        cli_print_can_lose(survey.cluster);
+        cli_print_findings(&survey, TOPIC_TOLERANCE);
     } else if (code == TRILITH_OK) {
         cli_print_json(survey.cluster);
     }

@@ -1,57 +1,10 @@
-/* read_only.c - the verbs `read-only on` and `read-only off`, and that state in `status`. */
+/* read_only.c - the verbs `read-only on` and `read-only off`. */
 
 #include <jansson.h>
 
 #include "../common/report.h"
 #include "../common/retry.h"
 #include "cluster.h"
-#include "trilith/wire/tablet.h"
-
-/* ---- the state ---- */
-
-/* Returns the report of the most advanced replica of a group, or NULL if no replica responds. */
-static const json_t *find_newest(const struct cli_survey *survey, long long id)
-{
-    const json_t *newest = NULL;
-    for (size_t i = 0; i < survey->members_count; i++) {
-        const json_t *group = cli_find_group(survey->members[i].status, id);
-        if (cli_json_number(group, "applied") > cli_json_number(newest, "applied")) newest = group;
-    }
-    return newest;
-}
-
-void cli_find_read_only(struct cli_survey *survey)
-{
-    uint64_t tablets = 0;
-    json_t *message = NULL;
-    for (long long id = 1; id <= TABLETS_COUNT; id++) {
-        json_t *own = json_object_get(find_newest(survey, id), "read_only");
-        if (!json_is_string(own)) continue;
-        tablets |= UINT64_C(1) << id;
-        message = own;
-    }
-    cli_json_put(survey->cluster, "read_only",
-                 tablets == 0 ? json_null()
-                              : json_pack("{s:O,s:o}", "message", message, "tablets",
-                                          cli_group_array(tablets)));
-}
-
-void cli_print_read_only(const json_t *cluster)
-{
-    const json_t *state = json_object_get(cluster, "read_only");
-    if (!json_is_object(state)) return;
-    const char *message = cli_json_text(state, "message");
-    size_t count = json_array_size(json_object_get(state, "tablets"));
-    if (cli_is_sharded(cluster) && count < TABLETS_COUNT) {
-        (void)printf("%zu of %u tablets are read-only", count, TABLETS_COUNT);
-    } else {
-        (void)printf("The cluster is read-only");
-    }
-    (void)printf("%s%s\nTo accept writes again, run `trilith read-only off`.\n",
-                 message[0] != '\0' ? ": " : ".", message);
-}
-
-/* ---- the verbs ---- */
 
 /* Returns why a member may still accept a tentative write or send one, or NULL. */
 static const char *explain_tentative(const struct cli_member *member)

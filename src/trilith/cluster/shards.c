@@ -142,7 +142,7 @@ static void add_brief_row(struct cli_table *table, const json_t *cluster, const 
     {
         const char *address = json_is_string(item) ? json_string_value(item) : "";
         const json_t *member = find(json_object_get(cluster, "members"), address);
-        const char *zone = cli_zone_of(member);
+        const char *zone = document_zone_of(member);
         cli_json_put(zones, zone[0] != '\0' ? zone : address, json_true());
         if (!json_is_true(json_object_get(member, "live")) && down_count++ == 0) down = address;
     }
@@ -186,14 +186,21 @@ static void print_brief(const json_t *cluster)
     }
 }
 
-static void print_table(const struct cli *cli, const json_t *cluster)
+static void print_table(const struct cli *cli, const struct cli_survey *survey)
 {
-    (cli_is_large(cluster) && !cli->options->is_all ? print_brief : print_nodes)(cluster);
+    const json_t *cluster = survey->cluster;
+    (document_is_large(cluster) && !cli->options->is_all ? print_brief : print_nodes)(cluster);
     if (json_array_size(json_object_get(cluster, "shards")) == 0) {
         (void)printf("There is no cluster yet.\n");
     }
-    cli_print_shard_problems(cluster);
-    cli_print_must_return(cluster);
+    cli_print_findings(survey, TOPIC_SHARDS);
+    const json_t *first = json_array_get(json_object_get(cluster, "shards"), 0);
+    if (!document_is_sharded(cluster) && document_count(first, "without_leader") > 0) {
+        /* The findings of such a cluster name no shard. */
+        cli_print_findings(survey, TOPIC_LEADERS);
+        if (cli_json_integer(cluster, "can_lose") < 0) cli_print_findings(survey, TOPIC_TOLERANCE);
+    }
+    cli_print_findings(survey, TOPIC_MUST_RETURN);
 }
 
 /* ---- tablets ---- */
@@ -236,7 +243,7 @@ int cli_shards(struct cli *cli)
     if (cluster != NULL && shards == NULL) {
         code = report_exit(TRILITH_ERROR, "the response has no list of shards");
     } else if (cluster != NULL && cli->format != CLI_FORMAT_JSON) {
-        print_table(cli, cluster);
+        print_table(cli, &survey);
     } else if (cluster != NULL) {
         cli_print_json(shards);
     }

@@ -11,7 +11,6 @@
 
 #define WAIT_PAUSES_COUNT 5u /* calls of retry_pause() between two surveys */
 #define ID_SHOWN_BYTES 8     /* the hex digits shown of a secret's id; JSON has all 32 */
-#define OPEN_MEANS "anyone who reaches a port can read and change all data"
 
 /* Returns the field `security` of the member's status, or NULL if the member does not respond. */
 static const json_t *security_of(const struct cli_member *member)
@@ -38,32 +37,6 @@ bool cli_is_open(struct trilith_client *client)
 static bool has_secret_file(const json_t *security)
 {
     return json_object_get(security, "uses") != NULL;
-}
-
-static bool accepts(const json_t *security, const json_t *id)
-{
-    size_t i;
-    json_t *accepted;
-    json_array_foreach(json_object_get(security, "secrets"), i, accepted)
-    {
-        if (json_equal(accepted, id)) return true;
-    }
-    return false;
-}
-
-/* Returns whether two nodes use the same secret and accept the same set, in any order. */
-static bool have_same_secrets(const json_t *one, const json_t *other)
-{
-    const json_t *ids = json_object_get(one, "secrets");
-    size_t i;
-    json_t *id;
-    json_array_foreach(ids, i, id)
-    {
-        if (!accepts(other, id)) return false;
-    }
-    return json_array_size(ids) == json_array_size(json_object_get(other, "secrets")) &&
-           is_open(one) == is_open(other) &&
-           strcmp(cli_json_text(one, "uses"), cli_json_text(other, "uses")) == 0;
 }
 
 static void print_secrets(const char *who, const json_t *security)
@@ -93,18 +66,6 @@ static bool has_wrong_secret_file(const json_t *security)
     return json_is_string(first) && strcmp(json_string_value(first), "--secret-file") == 0;
 }
 
-static void print_reload_failures(const struct cli_member *member)
-{
-    size_t i;
-    json_t *option;
-    json_array_foreach(json_object_get(security_of(member), "not_reloaded"), i, option)
-    {
-        if (!json_is_string(option)) continue;
-        (void)printf("%s cannot use the file of %s; see reload_failed in its log.\n",
-                     member->address, json_string_value(option));
-    }
-}
-
 /* Prints the secrets of each member, or a single line for all if they agree and no rotation step is
  * in progress. */
 static void print_all_secrets(const struct cli_survey *survey)
@@ -120,7 +81,7 @@ static void print_all_secrets(const struct cli_survey *survey)
         if (security == NULL) continue;
         if (first == NULL) first = security;
         has_file |= has_secret_file(security);
-        is_different |= !have_same_secrets(first, security);
+        is_different |= !document_have_same_secrets(first, security);
     }
 
     if (!has_file) return;
@@ -131,28 +92,16 @@ static void print_all_secrets(const struct cli_survey *survey)
     for (size_t i = 0; i < survey->members_count; i++) {
         print_secrets(survey->members[i].address, security_of(&survey->members[i]));
     }
-    if (is_different) (void)puts("The members differ in their secrets.");
 }
 
 void cli_print_security(const struct cli_survey *survey)
 {
-    size_t open_count = 0, known_count = 0;
-    for (size_t i = 0; i < survey->members_count; i++) {
-        const json_t *security = security_of(&survey->members[i]);
-        known_count += security != NULL;
-        open_count += is_open(security);
-    }
-
     print_all_secrets(survey);
+    cli_print_findings(survey, TOPIC_SECURITY);
     for (size_t i = 0; i < survey->members_count; i++) {
         const struct cli_member *member = &survey->members[i];
-        print_reload_failures(member);
-        if (member->lacks_security || (is_open(security_of(member)) && open_count < known_count)) {
-            (void)printf("%s is open: " OPEN_MEANS ".\n", member->address);
-        }
-    }
-    if (open_count > 0 && open_count == known_count) {
-        (void)puts("The cluster is open: " OPEN_MEANS ".");
+        if (member->lacks_security)
+            (void)printf("%s is open: " DOCUMENT_OPEN_MEANS ".\n", member->address);
     }
 }
 
@@ -206,7 +155,8 @@ static const char *find_obstacle(const struct cli_survey *survey, const struct c
     if (strcmp(cli_json_text(security, "uses"), cli_json_text(wanted, "uses")) != 0) {
         return "it does not use the first line of the file";
     }
-    if (!have_same_secrets(wanted, security)) return "it does not accept exactly the file's lines";
+    if (!document_have_same_secrets(wanted, security))
+        return "it does not accept exactly the file's lines";
     if (cli_json_number(security, "outdated_connections") > 0) return "it has outdated connections";
     return knows_further_member(survey, member) ? "it knows a member that others do not" : NULL;
 }

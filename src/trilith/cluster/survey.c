@@ -421,7 +421,7 @@ int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_s
     for (size_t i = 0; i < out_survey->members_count; i++) {
         json_t *entry = json_array_get(entries, i);
         bool is_lost =
-            cli_is_large(out_survey->cluster) && json_is_false(json_object_get(entry, "live"));
+            document_is_large(out_survey->cluster) && json_is_false(json_object_get(entry, "live"));
         ask_member(cli, nodes, entry, is_lost ? LOST_NODE_TIMEOUT_MS : NODE_TIMEOUT_MS,
                    &out_survey->members[i]);
     }
@@ -439,6 +439,7 @@ void cli_survey_end(struct cli_survey *survey)
     for (size_t i = 0; i < survey->members_count; i++) clear_member(&survey->members[i]);
     free(survey->members);
     json_decref(survey->cluster);
+    diagnosis_deinit(&survey->diagnosis);
     *survey = (struct cli_survey){};
 }
 
@@ -484,73 +485,4 @@ const struct cli_member *cli_survey_find(const struct cli_survey *survey, const 
         if (found == NULL || member->status != NULL) found = member;
     }
     return found;
-}
-
-/* ---- groups ---- */
-
-json_t *cli_find_group(const json_t *document, long long group)
-{
-    size_t i;
-    json_t *found;
-    json_array_foreach(json_object_get(document, "groups"), i, found)
-    {
-        if (cli_json_integer(found, "group") == group) return found;
-    }
-    return NULL;
-}
-
-const struct cli_member *cli_survey_leader(const struct cli_survey *survey, long long group)
-{
-    const struct cli_member *leader = NULL;
-    long long term = -1;
-    for (size_t i = 0; i < survey->members_count; i++) {
-        const struct cli_member *member = &survey->members[i];
-        const json_t *own = cli_find_group(member->cluster, group);
-        bool leads = json_object_get(own, "peers") != NULL && /* only a leader lists its peers */
-                     json_is_true(json_object_get(own, "has_quorum"));
-        if (!leads || cli_json_integer(own, "term") <= term) continue;
-        leader = member;
-        term = cli_json_integer(own, "term");
-    }
-    return leader;
-}
-
-uint64_t cli_group_set(const json_t *array)
-{
-    uint64_t set = 0;
-    size_t i;
-    json_t *item;
-    json_array_foreach(array, i, item)
-    {
-        json_int_t group = json_integer_value(item);
-        if (group >= 0 && group < 64) set |= UINT64_C(1) << group;
-    }
-    return set;
-}
-
-json_t *cli_group_array(uint64_t set)
-{
-    json_t *array = json_array();
-    for (; set != 0; set &= set - 1) {
-        (void)json_array_append_new(array, json_integer(__builtin_ctzll(set)));
-    }
-    return array;
-}
-
-uint64_t cli_groups_with_table(const json_t *status, const char *state)
-{
-    uint64_t set = 0;
-    size_t i;
-    json_t *group;
-    json_array_foreach(json_object_get(status, "groups"), i, group)
-    {
-        unsigned long long id = cli_json_number(group, "group");
-        if (id < 64 && strcmp(cli_json_text(group, "table"), state) == 0) set |= UINT64_C(1) << id;
-    }
-    return set;
-}
-
-uint64_t cli_damaged_groups(const json_t *status)
-{
-    return cli_groups_with_table(status, "repairing") | cli_groups_with_table(status, "damaged");
 }

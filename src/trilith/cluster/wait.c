@@ -175,7 +175,8 @@ static void explain_obstacles(struct wait *wait)
         char key[REASON_BYTES];
         (void)snprintf(key, sizeof key, "%s %s", cli_json_text(item, "address"),
                        cli_json_text(item, "reason"));
-        if (begin_explanation(wait, key)) cli_print_obstacle(stderr, item);
+        if (begin_explanation(wait, key))
+            (void)fprintf(stderr, "%s\n", phrase_of_obstacle(item).text);
     }
 
     json_array_foreach(json_object_get(wait->cluster, "shards"), i, item)
@@ -268,17 +269,21 @@ int wait_for_change(struct wait *wait, json_t *report, wait_judge judge, const c
     asking.endpoints = endpoint_at(wait, wait->endpoint_index);
     asking.client = wait->client;
     struct cli_survey survey;
-    bool has_survey = cli_get_cluster(&asking, wait->verb, &survey) == TRILITH_OK;
-    const json_t *cluster = has_survey ? survey.cluster : wait->cluster;
+    if (cli_get_cluster(&asking, wait->verb, &survey) != TRILITH_OK) {
+        cli_survey_end(&survey);
+        survey.cluster = json_incref(wait->cluster);
+        cli_diagnose(&survey, NULL);
+    }
+    const json_t *cluster = survey.cluster;
 
     if (asking.format == CLI_FORMAT_JSON) {
         cli_json_put(report, "can_lose_after", json_incref(json_object_get(cluster, "can_lose")));
         cli_print_json(report);
     } else {
         (void)puts(sentence);
-        cli_print_shard_problems(cluster);
-        cli_print_zone_survival(cluster);
-        cli_print_can_lose(cluster);
+        cli_print_findings(&survey, TOPIC_SHARDS);
+        cli_print_findings(&survey, TOPIC_ZONES);
+        cli_print_findings(&survey, TOPIC_TOLERANCE);
     }
     cli_survey_end(&survey);
     return TRILITH_OK;

@@ -108,7 +108,7 @@ def test_a_cluster_is_shown_while_it_forms(browser, new_cluster):
         node,
     )
     browser.visit(f"http://{node.address}/ui/#raft")
-    browser.wait_summary("warn", "This node has no cluster yet")
+    browser.wait_summary("warn", "There is no cluster yet")
     browser.show("overview")
     browser.inspect("no-cluster")
     for other in cluster.nodes[1:]:
@@ -120,7 +120,7 @@ def test_a_cluster_is_shown_while_it_forms(browser, new_cluster):
     browser.wait_summary(
         "warn",
         f"1 of 3 nodes is unreachable: {cluster.nodes[1].address}.",
-        "cannot lose another node",
+        "Cannot lose another node",
     )
 
 
@@ -205,7 +205,9 @@ def test_shards_and_their_moves_are_shown(browser, new_cluster):
     for node in cluster.nodes[2:]:
         node.kill()
     browser.show("shards")
-    browser.wait_summary("bad", "No quorum", "2 of 4 nodes are unreachable", "After a lost shard")
+    browser.wait_summary(
+        "bad", "has no quorum", "2 of 4 nodes are unreachable", "After a lost shard"
+    )
     browser.wait("#shard-list", "without a quorum")
     assert "moving" not in browser.text("#summary, #shard-list") and browser.texts("#map .lost")
 
@@ -231,7 +233,7 @@ def test_the_replacement_of_a_dead_node_is_shown(browser, new_cluster):
     browser.wait_summary("warn", f"{victim.address} has been replaced.")
     browser.wait("#nodes", "replaced", f"{spare.address} no zone")
     assert run_trilith([asked], "members", "drain", spare.address).returncode == 0
-    browser.wait_summary("warn", f"{spare.address} is drained.")
+    browser.wait_summary("warn", f"{spare.address} is drained")
     browser.wait("#nodes", "no zone drained")
     browser.inspect("healing")
 
@@ -243,10 +245,10 @@ def test_a_large_cluster_is_summarized_with_its_zones_and_backups(browser, new_c
         node.start()
     cluster.wait_ready()
     browser.visit(f"http://{cluster.nodes[0].address}/ui/")
-    browser.wait_summary("good", "All nodes are up", "No group depends on a single zone.")
+    browser.wait_summary("good", "All nodes are up", "no group depends on a single zone.")
     for age_s, kind, text in (
-        (300000, "warn", "the last backup is 3 days old"),
-        (0, "good", "(2 KiB, in <b>s3:)"),
+        (300000, "warn", "3 days ago (overdue)"),
+        (0, "good", "2.0 KiB, in <b>s3:"),
     ):
         record = json.dumps({"destination": "<b>s3:", "bytes": 2048, "duration": age_s})
         wait_for(
@@ -260,9 +262,9 @@ def test_a_large_cluster_is_summarized_with_its_zones_and_backups(browser, new_c
             "claim",
             {"holder": "a", "archive": True},
             "warn",
-            "Nothing has been archived for <b>far.",
+            "for <b>far: nothing has been archived.",
         ),
-        ("archived", {"time_ms": 1}, "warn", "The log archive for <b>far is overdue"),
+        ("archived", {"time_ms": 1}, "warn", " old (overdue)."),
         ("claim", {"holder": "a"}, "warn", "No backup has been recorded for <b>far."),
         ("forget", {}, "good", "All nodes are up"),
     ):
@@ -282,7 +284,7 @@ def test_a_large_cluster_is_summarized_with_its_zones_and_backups(browser, new_c
     for node in lost:
         node.kill()
     browser.wait_summary(
-        "warn", "6 of 18 nodes are unreachable: all of zone c.", "cannot lose another node"
+        "warn", "6 of 18 nodes are unreachable: all of zone c.", "Cannot lose another node"
     )
     first_rows = {name.split()[0] for name in browser.texts("#nodes th")[:6]}
     assert first_rows == {node.address for node in lost}
@@ -574,7 +576,7 @@ def test_a_killed_leader_and_the_election_are_shown(browser, cluster):
     victim.wait_exit(KILLED)
     browser.show("overview")
     browser.wait_summary(
-        "warn", f"1 of 5 nodes is unreachable: {victim.address}.", "can lose 1 more node"
+        "warn", f"1 of 5 nodes is unreachable: {victim.address}.", "Can lose 1 more node"
     )
     browser.wait_until(
         "#details",
@@ -668,7 +670,7 @@ def test_full_disks_are_shown(browser, cluster):
     first, *others = cluster.followers() + [cluster.leader()]
     browser.show("faults")
     browser.press(f'[value="Full disk {first.address}"]')
-    browser.wait_summary("warn", f"the disk is full on {first.address}.", "can lose 1 more node")
+    browser.wait_summary("warn", f"{first.address} has no free space", "Can lose 1 more node")
     for node in others:
         browser.press(f'[value="Full disk {node.address}"]')
         # Wait until the dashboard shows the injected fault, because that moves the buttons and
@@ -676,7 +678,7 @@ def test_full_disks_are_shown(browser, cluster):
         browser.wait(f'[value="Full disk {node.address}"][aria-pressed=true]')
     browser.show("overview")
     browser.wait_summary(
-        "bad", "New data is refused, because the disk is full on", "Reads continue."
+        "bad", "new data is refused; reads and deletions continue.", "its file system has"
     )
     browser.wait_count("#nodes .bad", 5)
     assert "quorum" not in browser.text("#summary")

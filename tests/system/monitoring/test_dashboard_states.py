@@ -195,12 +195,12 @@ def test_one_of_two_stopped_nodes_is_enough(browser, new_cluster):
     for node in others:
         node.kill(signal.SIGTERM)
     browser.wait_summary("bad", "No quorum", "must return")
-    names = " and ".join(node.address for node in others)
+    names = ", ".join(node.address for node in others)
     assert f"At least 1 of these nodes must return with its data: {names}." in browser.text(
         "#summary"
     )
     others[1].start()
-    browser.wait_summary("warn", "cannot lose another node")
+    browser.wait_summary("warn", "Cannot lose another node")
 
 
 def test_a_node_with_an_emptied_disk_is_a_warning(browser, new_cluster):
@@ -210,7 +210,7 @@ def test_a_node_with_an_emptied_disk_is_a_warning(browser, new_cluster):
     emptied.kill()
     emptied.empty()
     emptied.start()
-    browser.wait_summary("warn", f"the previous one on {emptied.address}.", "cannot lose another")
+    browser.wait_summary("warn", f"{emptied.address} now runs with a new", "Cannot lose another")
     browser.wait_healthy()
 
 
@@ -238,7 +238,7 @@ def test_a_cluster_without_a_first_leader_is_forming(browser, new_cluster):
     own.start(["--election-timeout", "5s"])
     wait_for(lambda: "event=listening" in own.log_text(), 20, "the node", own)
     browser.visit(f"http://{own.address}/ui/#shards")
-    browser.wait_summary("warn", "This node has no cluster yet")
+    browser.wait_summary("warn", "There is no cluster yet")
     browser.run(RECORD_SUMMARIES)
     for node in others:
         node.start(["--election-timeout", "5s"])
@@ -251,13 +251,13 @@ def test_a_cluster_without_a_first_leader_is_forming(browser, new_cluster):
     for node in others:
         node.start(["--election-timeout", "1s"])
     browser.wait_until("#health", lambda texts: "Forming" not in texts[0], "the first leaders")
-    assert summaries_with(browser, "No quorum|disaster") == []
+    assert summaries_with(browser, "[Nn]o quorum|disaster") == []
 
     # A cluster that has had leaders is not forming, even if it has no keys.
     cluster.wait_ready()
     for node in others:
         node.kill()
-    browser.wait_summary("bad", "No quorum")
+    browser.wait_summary("bad", "has no quorum")
 
 
 @pytest.mark.tier(3)
@@ -277,7 +277,7 @@ def test_a_removed_node_says_so(browser, new_cluster, count, options):
         "a poll after the exit",
     )
     browser.wait_summary("warn", "Removed: this node is no longer a member")
-    assert summaries_with(browser, "No quorum|disaster") == []
+    assert summaries_with(browser, "[Nn]o quorum|disaster") == []
     assert sorted(browser.texts("#others a")) == sorted(node.address for node in others)
     browser.wait("#old", "The state below is old")
     browser.inspect("removed", [NO_CONNECTION])

@@ -467,6 +467,23 @@ def test_the_status_says_how_many_nodes_must_return(new_cluster):
     wait_output(pair.nodes[:1], ["status"], 5, sentence)
 
 
+def findings(node):
+    return {finding["code"]: finding for finding in get(node, "/v1/overview")["findings"]}
+
+
+def test_the_findings_and_the_status_agree_on_a_restore_with_a_slow_disk(new_cluster):
+    cluster = new_cluster(3, [*ENABLED, "--await-restore"], start=False)
+    via, slow, _ = (node.start() for node in cluster.nodes)
+    wait_output([via], ["status"], 5, "restoring", "Can lose 1 more node.")
+    assert fault(slow, slow, "slow-disk", ms=1).status == 200
+
+    wait_for(lambda: {"restoring", "slow_disk"} <= set(findings(via)), 10, "both findings")
+    found = findings(via)
+    assert next(iter(found)) == "restoring" and found["restoring"]["refuses_writes"], found
+    assert found["slow_disk"]["nodes"] == [slow.address] and "all_up" not in found, found
+    wait_output([via], ["status"], 5, found["slow_disk"]["text"])
+
+
 def test_a_non_voter_does_not_count_as_a_voter(new_cluster):
     """Checks that a non-voting member is reported with its role, and counts neither toward the
     tolerated node failures nor as an incomplete replica."""

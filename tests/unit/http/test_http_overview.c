@@ -2,6 +2,8 @@
  * messages. */
 
 #include <jansson.h>
+#include <stdlib.h>
+#include <unistd.h>
 
 #include "http_client.h"
 #include "src/http/overview/overview.h"
@@ -146,6 +148,46 @@ Test(http_overview, the_report_for_a_peer_does_not_grow_with_the_cluster)
     buf_release(large);
     fake.inquiry_reply = bytes_of(GOOD_REPLY);
     cr_assert(shows("/v1/overview", "{\"address\":\"node127.test:8080\",\"peer_address\""));
+}
+
+static size_t json_allocations_count;
+
+static void *count_allocation(size_t bytes)
+{
+    json_allocations_count++;
+    return malloc(bytes);
+}
+
+/* The parser allocates each number, so the allocations of a turn show how much it has parsed. */
+Test(http_overview, the_reports_of_a_large_cluster_are_parsed_once_and_over_many_turns)
+{
+    enum { NUMBERS_COUNT = 2000, ALL_COUNT = NUMBERS_COUNT * (SHARDED_MEMBERS_MAX - 1) };
+    static const char head[] = "GET /v1/overview HTTP/1.1\r\nHost: test\r\n\r\n";
+    char reply[2 * NUMBERS_COUNT + 32] = "{\"samples\":[],\"raft\":[0";
+    size_t count = strlen(reply);
+    for (int i = 1; i < NUMBERS_COUNT; i++) count += text_format(reply + count, 3, ",0");
+    (void)text_format(reply + count, 3, "]}");
+    enlarge();
+    fake.inquiry_reply = bytes_of(reply);
+    json_set_alloc_funcs(count_allocation, free);
+
+    int fd = client_connect();
+    client_send(fd, head, strlen(head));
+    uint64_t begun_ns = clock_boottime_ns();
+    while (json_allocations_count < ALL_COUNT) {
+        size_t before = json_allocations_count;
+        server_turn();
+        cr_assert_lt(json_allocations_count - before, ALL_COUNT / 4u);
+        cr_assert_lt(clock_boottime_ns() - begun_ns, UINT64_C(20000000000));
+    }
+    cr_assert(strstr(body_of(client_receive(fd, true)), "\"findings\":[{") != NULL);
+
+    json_allocations_count = 0;
+    client_send(fd, head, strlen(head));
+    cr_assert_eq(client_receive(fd, true)->status, 200);
+    bool is_same_round = fake.inquiries_count == SHARDED_MEMBERS_MAX - 1;
+    cr_assert(!is_same_round || json_allocations_count < ALL_COUNT / 4u);
+    (void)close(fd);
 }
 
 Test(http_overview, a_large_cluster_is_asked_in_batches)
