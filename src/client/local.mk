@@ -4,7 +4,7 @@ libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/
     src/client/client_results.c src/client/client_txn.c src/client/client_headers.c \
     src/client/client_response.c src/base/address.c src/base/base64.c src/base/clock.c src/base/utf8.c \
     src/client/client_cluster.c src/client/client_scan.c include/trilith/client/client_results.h \
-    src/client/client_txn_builder.c include/trilith/client/client_txn.h \
+    include/trilith/client/client_txn.h \
     src/client/client_direct.c src/client/client_replicas.c include/trilith/client/client_replicas.h \
     src/client/client_queue.c src/client/client_tls.c src/client/client_tls.h \
     src/client/client_endpoint.c include/trilith/client/client_endpoint.h \

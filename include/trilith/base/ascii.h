@@ -28,7 +28,8 @@ static inline bool text_is(struct bytes text, const char *expected)
 static inline bool text_is_nocase(struct bytes text, const char *expected)
 {
     size_t count = strlen(expected);
-    return text.count == count && strncasecmp((const char *)text.data, expected, count) == 0;
+    if (text.count != count) return false;
+    return count == 0 || strncasecmp((const char *)text.data, expected, count) == 0;
 }
 
 /* Returns the text without leading and trailing spaces and tabs. */

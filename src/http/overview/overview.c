@@ -27,25 +27,25 @@ static struct text make_text(struct exchange *exchange, const struct round *roun
     }
     struct text text = respond_make_text(exchange, RESPONDENT_HEAD_BYTES);
     (void)text_reserve(&text, bytes); /* respond_json() handles a refusal */
-    text_add_string(&text, "{\"served_by\":");
-    text_add_address(&text, exchange->server->options.address);
-    item_add_number(&text, ",\"time_ms\":", http_clock_ms());
-    text_add_string(&text, ",\"nodes\":[");
+    json_begin_document(&text);
+    text_add_address(&text, "served_by", exchange->server->options.address);
+    json_write_u64(&text, "time_ms", http_clock_ms());
+    json_begin_array(&text, "nodes");
     return text;
 }
 
 static void add_respondent_head(struct text *text, const struct http_server *server,
-                                const struct round *round, const struct respondent *respondent,
-                                bool is_first)
+                                const struct round *round, const struct respondent *respondent)
 {
-    text_add_string(text, is_first ? "{\"address\":" : ",{\"address\":");
-    text_add_address(text, respondent->address);
-    if (respondent_is_reachable(round, respondent)) {
-        text_add_string(text, ",\"reachable\":true,\"reason\":null");
-    } else if (observer_is_stopped(server, respondent->id)) {
-        text_add_string(text, ",\"reachable\":false,\"reason\":\"stopped\"");
+    json_begin_object(text, NULL);
+    text_add_address(text, "address", respondent->address);
+    bool is_reachable = respondent_is_reachable(round, respondent);
+    json_write_bool(text, "reachable", is_reachable);
+    if (is_reachable) {
+        json_write_null(text, "reason");
     } else {
-        text_add_string(text, ",\"reachable\":false,\"reason\":\"unreachable\"");
+        json_write_plain(text, "reason",
+                         observer_is_stopped(server, respondent->id) ? "stopped" : "unreachable");
     }
 }
 
@@ -89,23 +89,24 @@ static void on_reports(struct exchange *exchange, struct round *round, const voi
     struct text text = make_text(exchange, round);
     for (uint32_t i = 0; i < round->respondents_count; i++) {
         const struct respondent *respondent = &round->respondents[i];
-        add_respondent_head(&text, exchange->server, round, respondent, i == 0);
+        add_respondent_head(&text, exchange->server, round, respondent);
         if (respondent->reply == NULL) {
-            text_add_string(&text, ",\"age_ms\":null,\"report\":null}");
+            json_write_null(&text, "age_ms");
+            json_write_null(&text, "report");
+            json_end_object(&text);
             continue;
         }
 
-        item_add_number(&text,
-                        ",\"age_ms\":", (clock_boottime_ns() - respondent->replied_ns) / NS_PER_MS);
-        text_add_string(&text, ",\"report\":");
-        text_add(&text, buf_bytes(respondent->reply));
-        text_add_string(&text, "}");
+        json_write_u64(&text, "age_ms", (clock_boottime_ns() - respondent->replied_ns) / NS_PER_MS);
+        json_write_encoded(&text, "report", buf_bytes(respondent->reply));
+        json_end_object(&text);
     }
 
     json_t *findings = describe_findings(exchange, round);
-    text_add_string(&text, "],\"findings\":");
+    json_end_array(&text);
+    json_begin_encoded(&text, "findings");
     text_add_document(&text, findings);
-    text_add_string(&text, "}");
+    json_end_object(&text);
     json_decref(findings);
     respond_json(exchange, 200, &text);
 }
@@ -124,14 +125,15 @@ static void on_histories(struct exchange *exchange, struct round *round, const v
     struct text text = make_text(exchange, round);
     for (uint32_t i = 0; i < round->respondents_count; i++) {
         const struct respondent *respondent = &round->respondents[i];
-        add_respondent_head(&text, exchange->server, round, respondent, i == 0);
-        text_add_string(&text, ",\"samples\":");
-        text_add(&text, respondent->reply != NULL ? respondent->samples : bytes_of("[]"));
-        text_add_string(&text, ",\"raft\":");
-        text_add(&text, respondent->reply != NULL ? respondent->raft : bytes_of("[]"));
-        text_add_string(&text, "}");
+        add_respondent_head(&text, exchange->server, round, respondent);
+        json_write_encoded(&text, "samples",
+                           respondent->reply != NULL ? respondent->samples : bytes_of("[]"));
+        json_write_encoded(&text, "raft",
+                           respondent->reply != NULL ? respondent->raft : bytes_of("[]"));
+        json_end_object(&text);
     }
-    text_add_string(&text, "]}");
+    json_end_array(&text);
+    json_end_object(&text);
     respond_json(exchange, 200, &text);
 }
 
@@ -210,31 +212,32 @@ static void add_event(struct text *text, const struct round *round,
                                          [CLUSTER_EVENT_ERROR] = "error"};
     const struct cluster_event *event = &merged->event;
 
-    text_add_string(text, "{\"time\":\"");
+    json_begin_object(text, NULL);
+    json_begin_string(text, "time");
     add_time(text, event->time_ms);
-    item_add_number(text, "\",\"time_ms\":", event->time_ms);
-    text_add_string(text, ",\"node\":");
-    text_add_address(text, round->respondents[merged->source].address);
+    json_end_string(text);
+    json_write_u64(text, "time_ms", event->time_ms);
+    text_add_address(text, "node", round->respondents[merged->source].address);
 
-    text_add_string(text, ",\"kind\":\"");
-    text_add(text, event->kind);
-    text_add_string(text, "\",\"level\":\"");
-    text_add_string(text, levels[event->level]);
+    json_write_string(text, "kind", event->kind);
+    json_write_plain(text, "level", levels[event->level]);
     if (event->group == CLUSTER_EVENT_NO_GROUP) {
-        text_add_string(text, "\",\"group\":null");
+        json_write_null(text, "group");
     } else {
-        item_add_number(text, "\",\"group\":", event->group);
+        json_write_u64(text, "group", event->group);
     }
 
-    text_add_string(text, ",\"groups\":[");
+    json_begin_array(text, "groups");
     for (uint64_t left = event->groups; left != 0; left &= left - 1) {
-        item_add_number(text, left == event->groups ? "" : ",", (uint64_t)__builtin_ctzll(left));
+        json_write_u64(text, NULL, (uint64_t)__builtin_ctzll(left));
     }
 
-    text_add_string(text, "],\"text\":\"");
+    json_end_array(text);
+    json_begin_string(text, "text");
     text_add_json(text, event->text);
     add_observers(text, round, merged);
-    text_add_string(text, "\"}");
+    json_end_string(text);
+    json_end_object(text);
 }
 
 static void on_events(struct exchange *exchange, struct round *round, const void *context)
@@ -250,21 +253,20 @@ static void on_events(struct exchange *exchange, struct round *round, const void
     }
 
     struct text text = respond_make_text(exchange, HTTP_SMALL_BYTES);
-    text_add_string(&text, "{\"events\":[");
+    json_begin_document(&text);
+    json_begin_array(&text, "events");
     for (uint32_t i = begin; i < round->merged_count; i++) {
-        if (i > begin) text_add_string(&text, ",");
         add_event(&text, round, &round->merged[i]);
     }
 
-    text_add_string(&text, "],\"unreachable\":[");
-    const char *separator = "";
+    json_end_array(&text);
+    json_begin_array(&text, "unreachable");
     for (uint32_t i = 0; i < round->respondents_count; i++) {
         if (respondent_is_reachable(round, &round->respondents[i])) continue;
-        text_add_string(&text, separator);
-        text_add_address(&text, round->respondents[i].address);
-        separator = ",";
+        text_add_address(&text, NULL, round->respondents[i].address);
     }
-    text_add_string(&text, "]}");
+    json_end_array(&text);
+    json_end_object(&text);
     respond_json(exchange, 200, &text);
 }
 

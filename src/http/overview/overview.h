@@ -32,7 +32,7 @@ void recorder_add_replica(struct http_server *server, const struct node_group_st
 struct buf *recorder_reply(struct http_server *server, enum inquiry_kind kind, raft_group group,
                            bool is_own);
 /* Appends an address as a JSON string, or null if it is NULL or not UTF-8. */
-void text_add_address(struct text *text, const char *address);
+void text_add_address(struct text *text, const char *name, const char *address);
 
 /* ---- observer.c ---- */
 

@@ -204,24 +204,21 @@ void recorder_sample(struct http_server *server)
 
 /* ---- replies ---- */
 
-void text_add_address(struct text *text, const char *address)
+void text_add_address(struct text *text, const char *name, const char *address)
 {
     if (address == NULL || !utf8_is_valid(bytes_of(address))) {
-        text_add_string(text, "null");
-        return;
+        json_write_null(text, name);
+    } else {
+        json_write_string(text, name, bytes_of(address));
     }
-    text_add_string(text, "\"");
-    text_add_json(text, bytes_of(address));
-    text_add_string(text, "\"");
 }
 
-static void add_value(struct text *text, const char *prefix, uint64_t value)
+static void add_value(struct text *text, const char *name, uint64_t value)
 {
-    text_add_string(text, prefix);
     if (value == NO_VALUE) {
-        text_add_string(text, "null");
+        json_write_null(text, name);
     } else {
-        text_add_u64(text, value);
+        json_write_u64(text, name, value);
     }
 }
 
@@ -229,49 +226,50 @@ static void add_samples(struct text *text, const struct recorder *recorder, uint
 {
     uint64_t begin = recorder->samples_count - TL_MIN(recorder->samples_count, count_max);
 
-    text_add_string(text, "\"samples\":[");
+    json_begin_array(text, "samples");
     for (uint64_t i = begin; i < recorder->samples_count; i++) {
         const struct sample *sample = &recorder->samples[i % SAMPLES_MAX];
-        if (i > begin) text_add_string(text, ",");
-        add_value(text, "{\"time_ms\":", sample->time_ms);
-        add_value(text, ",\"reads\":", sample->reads);
-        add_value(text, ",\"writes\":", sample->writes);
-        add_value(text, ",\"errors\":", sample->errors);
-        add_value(text, ",\"p50_us\":", sample->p50_us);
-        add_value(text, ",\"p99_us\":", sample->p99_us);
-        add_value(text, ",\"commit_p50_us\":", sample->commit_p50_us);
-        add_value(text, ",\"commit_p99_us\":", sample->commit_p99_us);
-        add_value(text, ",\"free_bytes\":", sample->free_bytes);
-        add_value(text, ",\"data_bytes\":", sample->data_bytes);
-        add_value(text, ",\"memory_bytes\":", sample->memory_bytes);
-        text_add_string(text, "}");
+        json_begin_object(text, NULL);
+        add_value(text, "time_ms", sample->time_ms);
+        add_value(text, "reads", sample->reads);
+        add_value(text, "writes", sample->writes);
+        add_value(text, "errors", sample->errors);
+        add_value(text, "p50_us", sample->p50_us);
+        add_value(text, "p99_us", sample->p99_us);
+        add_value(text, "commit_p50_us", sample->commit_p50_us);
+        add_value(text, "commit_p99_us", sample->commit_p99_us);
+        add_value(text, "free_bytes", sample->free_bytes);
+        add_value(text, "data_bytes", sample->data_bytes);
+        add_value(text, "memory_bytes", sample->memory_bytes);
+        json_end_object(text);
     }
-    text_add_string(text, "]");
+    json_end_array(text);
 }
 
 static void add_state(struct text *text, const struct http_server *server, raft_group group,
                       const struct replica_state *state)
 {
-    add_value(text, "{\"time_ms\":", state->time_ms);
-    add_value(text, ",\"group\":", group);
-    text_add_string(text, ",\"role\":\"");
-    text_add_string(text, describe_role(state->role));
-    add_value(text, "\",\"term\":", state->term);
-    text_add_string(text, ",\"leader\":");
-    text_add_address(text, describe_address(server, state->leader));
+    json_begin_object(text, NULL);
+    add_value(text, "time_ms", state->time_ms);
+    add_value(text, "group", group);
+    json_write_plain(text, "role", describe_role(state->role));
+    add_value(text, "term", state->term);
+    text_add_address(text, "leader", describe_address(server, state->leader));
 
-    add_value(text, ",\"first\":", state->first);
-    add_value(text, ",\"last\":", state->last);
-    add_value(text, ",\"commit\":", state->commit);
-    add_value(text, ",\"applied\":", state->applied);
+    add_value(text, "first", state->first);
+    add_value(text, "last", state->last);
+    add_value(text, "commit", state->commit);
+    add_value(text, "applied", state->applied);
 
-    text_add_string(text, ",\"terms\":[");
+    json_begin_array(text, "terms");
     for (uint32_t i = 0; i < state->runs.count; i++) {
-        add_value(text, i > 0 ? ",[" : "[", state->runs.all[i].first);
-        add_value(text, ",", state->runs.all[i].term);
-        text_add_string(text, "]");
+        json_begin_array(text, NULL);
+        add_value(text, NULL, state->runs.all[i].first);
+        add_value(text, NULL, state->runs.all[i].term);
+        json_end_array(text);
     }
-    text_add_string(text, "]}");
+    json_end_array(text);
+    json_end_object(text);
 }
 
 /* Adds the samples and a replica's states of the last ten minutes. The list begins with the state
@@ -287,25 +285,25 @@ static void add_history(struct text *text, const struct http_server *server, raf
         begin++;
     }
 
-    text_add_string(text, "{");
+    json_begin_document(text);
     struct node_status node;
     node_get_status(server->node, &node);
     add_samples(text, server->recorder,
                 describe_is_large(&node) ? LARGE_HISTORY_SAMPLES_COUNT : SAMPLES_MAX);
 
-    text_add_string(text, ",\"raft\":[");
+    json_begin_array(text, "raft");
     for (uint64_t i = begin; i < end; i++) {
-        if (i > begin) text_add_string(text, ",");
         add_state(text, server, group, &ring->states[i % STATES_MAX]);
     }
-    text_add_string(text, "]}");
+    json_end_array(text);
+    json_end_object(text);
 }
 
 /* Adds a JSON document, or only its member `name` if that is not NULL, and releases the
  * document. */
-static void add_document(struct text *text, const char *prefix, json_t *json, const char *name)
+static void add_document(struct text *text, const char *member, json_t *json, const char *name)
 {
-    text_add_string(text, prefix);
+    json_begin_encoded(text, member);
     text_add_document(text, name != NULL ? json_object_get(json, name) : json);
     json_decref(json);
 }
@@ -316,28 +314,28 @@ static void add_report(struct text *text, struct http_server *server, bool is_ow
     node_get_status(server->node, &node);
     bool is_brief = !is_own && describe_is_large(&node);
 
-    add_value(text, "{\"time_ms\":", http_clock_ms());
-    text_printf(text, ",\"incarnation\":\"%016llx\"",
-                (unsigned long long)server->recorder->incarnation);
-    add_document(text, ",\"status\":", status_describe(server, false, is_brief), NULL);
-    add_document(text, ",\"cluster\":", cluster_describe(server, is_brief), NULL);
-    if (!is_brief) add_document(text, ",\"tablets\":", tablets_describe(server), "tablets");
+    json_begin_document(text);
+    add_value(text, "time_ms", http_clock_ms());
+    json_begin_string(text, "incarnation");
+    text_printf(text, "%016llx", (unsigned long long)server->recorder->incarnation);
+    json_end_string(text);
+    add_document(text, "status", status_describe(server, false, is_brief), NULL);
+    add_document(text, "cluster", cluster_describe(server, is_brief), NULL);
+    if (!is_brief) add_document(text, "tablets", tablets_describe(server), "tablets");
 
-    text_add_string(text, ",\"fault_injection\":");
-    text_add_string(text, server->options.has_fault_injection ? "true" : "false");
-    add_value(text, ",\"events_count\":", observer_events(server)->added_count);
-    text_add_string(text, ",");
+    json_write_bool(text, "fault_injection", server->options.has_fault_injection);
+    add_value(text, "events_count", observer_events(server)->added_count);
     add_samples(text, server->recorder, REPORT_SAMPLES_COUNT);
 
-    text_add_string(text, ",\"raft\":[");
+    json_begin_array(text, "raft");
     for (uint32_t i = 0; i < node.groups_count; i++) {
         struct node_group_status group;
         node_get_group_status(server->node, node.groups[i], &group);
         const struct replica_state state = make_state(server->recorder, &group);
-        if (i > 0) text_add_string(text, ",");
         add_state(text, server, group.group, &state);
     }
-    text_add_string(text, "]}");
+    json_end_array(text);
+    json_end_object(text);
 }
 
 struct buf *recorder_reply(struct http_server *server, enum inquiry_kind kind, raft_group group,

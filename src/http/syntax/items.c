@@ -70,9 +70,3 @@ void item_add_hash(struct text *text, const char *name, struct hash128 hash)
     hash_format(hash, hex);
     json_write_plain(text, name, hex);
 }
-
-void item_add_number(struct text *text, const char *name, uint64_t value)
-{
-    text_add_string(text, name);
-    text_add_u64(text, value);
-}

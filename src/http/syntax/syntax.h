@@ -46,7 +46,5 @@ void item_add_next(struct text *text, struct bytes key);
 /* Adds the members ttl and lease, each unless it is 0. */
 void item_add_expiry(struct text *text, uint64_t ttl_s, uint64_t lease);
 void item_add_hash(struct text *text, const char *name, struct hash128 hash);
-/* Adds a number after a literal, without the JSON writer. Only src/http/overview uses this. */
-void item_add_number(struct text *text, const char *name, uint64_t value);
 
 #endif

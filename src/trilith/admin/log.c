@@ -376,7 +376,7 @@ static int verify_cluster(struct cli *cli)
 
     static struct checked nodes[NODES_MAX];
     uint32_t nodes_count = 0;
-    bool is_sharded = cli_is_sharded(survey.cluster); /* then only some nodes have the group */
+    bool is_sharded = document_is_sharded(survey.cluster); /* then only some nodes have the group */
     for (size_t i = 0; i < survey.members_count && nodes_count < NODES_MAX; i++) {
         struct checked *node = &nodes[nodes_count++];
         check_node(cli, node, &survey.members[i], is_sharded);

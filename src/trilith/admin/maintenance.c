@@ -198,8 +198,8 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
     long long repaired = count_since_start(job, "tables_repaired");
     long long logs = count_since_start(job, "logs_damaged");
     long long pages = count_since_start(job, "pages_rewritten");
-    uint64_t repairing = cli_groups_with_table(job->status, "repairing");
-    uint64_t waiting = cli_groups_with_table(job->status, "damaged");
+    uint64_t repairing = document_groups_with_table(job->status, "repairing");
+    uint64_t waiting = document_groups_with_table(job->status, "damaged");
     bool has_damaged_table = found > 0 || (repairing | waiting) != 0;
     bool is_healthy = !has_failed(job) && !has_damaged_table && logs == 0 && pages == 0;
     /* An older node does not say whether it has read the disk. */
@@ -212,9 +212,9 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
             json_pack("{s:s, s:b, s:O?, s:I, s:I, s:I, s:I, s:o, s:o, s:s?}", "address", address,
                       "ok", is_healthy, "disk_checked", disk_checked, "found", (json_int_t)found,
                       "repaired", (json_int_t)repaired, "logs_damaged", (json_int_t)logs,
-                      "pages_rewritten", (json_int_t)pages, "repairing", cli_group_array(repairing),
-                      "without_healthy_peer", cli_group_array(waiting), "error",
-                      has_failed(job) ? job->error : NULL));
+                      "pages_rewritten", (json_int_t)pages, "repairing",
+                      document_group_array(repairing), "without_healthy_peer",
+                      document_group_array(waiting), "error", has_failed(job) ? job->error : NULL));
     } else if (has_failed(job)) {
         (void)printf("%s: not checked: %s.\n", address, job->error);
     } else if (is_healthy) {
@@ -291,7 +291,7 @@ struct defrag {
  * again whenever the replica makes progress. */
 static void await_catch_up(const struct cli *cli, struct job *job, long long id)
 {
-    const json_t *group = cli_find_group(job->status, id);
+    const json_t *group = document_find_group(job->status, id);
     unsigned long long wanted = cli_json_number(group, "leader_commit");
     if (cli_json_number(group, "commit") > wanted) wanted = cli_json_number(group, "commit");
     unsigned long long applied = cli_json_number(group, "applied");
@@ -299,7 +299,7 @@ static void await_catch_up(const struct cli *cli, struct job *job, long long id)
     while (applied < wanted) {
         if (!retry_pause(&retry)) fail(job, "the replica does not catch up");
         if (!job_poll(job)) return;
-        group = cli_find_group(job->status, id);
+        group = document_find_group(job->status, id);
         if (group == NULL) return; /* The replica has moved to another node. */
         if (cli_json_number(group, "applied") != applied) retry = retry_begin(cli->timeout_ms);
         applied = cli_json_number(group, "applied");

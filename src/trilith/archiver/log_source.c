@@ -41,11 +41,11 @@ static struct log_member connect_member(const struct cli *cli, const struct cli_
     if (member.client == NULL) return member;
     trilith_client_set_single_attempt(member.client);
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
-        const json_t *replica = cli_find_group(surveyed->status, group);
+        const json_t *replica = document_find_group(surveyed->status, group);
         if (json_is_true(json_object_get(replica, "has_quorum"))) member.groups |= 1u << group;
         if (strcmp(cli_json_text(replica, "role"), "leader") == 0) member.led_groups |= 1u << group;
-        const json_t *conf = cli_find_group(surveyed->cluster, group);
-        if (!cli_lists(json_object_get(conf, "voters"), surveyed->address))
+        const json_t *conf = document_find_group(surveyed->cluster, group);
+        if (!document_lists(json_object_get(conf, "voters"), surveyed->address))
             member.learner_groups |= 1u << group;
     }
     return member;
@@ -62,7 +62,7 @@ bool log_source_survey(struct log_source *source)
         return report_error("the nodes have not formed a cluster yet");
     }
     if (source->groups_count == 0)
-        source->groups_count = cli_is_sharded(survey->cluster) ? BACKUP_GROUPS_MAX : 2;
+        source->groups_count = document_is_sharded(survey->cluster) ? BACKUP_GROUPS_MAX : 2;
     source->members = xcalloc(survey->members_count, sizeof *source->members);
     for (size_t i = 0; i < survey->members_count; i++)
         source->members[i] = connect_member(source->cli, &survey->members[i]);
@@ -154,16 +154,17 @@ static bool may_have_entry(const struct log_source *source, const struct log_mem
 {
     if ((member->compacted_groups >> group & 1) != 0) return false;
     /* A node that does not respond, or is starting, lists no groups. */
-    if (cli_find_group(member->member->status, 0) != NULL) {
-        const json_t *replica = cli_find_group(member->member->status, group);
+    if (document_find_group(member->member->status, 0) != NULL) {
+        const json_t *replica = document_find_group(member->member->status, group);
         return cli_json_number(replica, "last") > 0 && cli_json_number(replica, "first") <= index;
     }
 
     static const char *const lists[] = {"voters", "outgoing", "learners"};
     for (size_t i = 0; i < source->survey.members_count; i++) {
-        const json_t *conf = cli_find_group(source->survey.members[i].cluster, group);
+        const json_t *conf = document_find_group(source->survey.members[i].cluster, group);
         for (size_t k = 0; k < TL_COUNT_OF(lists); k++) {
-            if (cli_lists(json_object_get(conf, lists[k]), member->member->address)) return true;
+            if (document_lists(json_object_get(conf, lists[k]), member->member->address))
+                return true;
         }
     }
     return false;

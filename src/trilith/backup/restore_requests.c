@@ -119,7 +119,7 @@ bool restore_check_leases(const struct restore *restore, struct trilith_client *
     struct trilith_response response;
     (void)trilith_request(client, "GET", "/v1/cluster", NULL, 0, NULL, false, &response);
     json_t *root = cli_parse_json(&response);
-    bool is_sharded = cli_is_sharded(root);
+    bool is_sharded = document_is_sharded(root);
     json_decref(root);
     trilith_response_clear(&response);
     if (is_sharded) restore_report_unshardable(lease);

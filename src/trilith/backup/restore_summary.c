@@ -11,7 +11,7 @@ void restore_put_cut(const struct cut *cut, json_t *root)
         backup_append_ranges(torn, group, &cut->torn[group]);
     cli_json_put(root, "one_moment", json_boolean(cut->is_whole));
     cli_json_put(root, "torn_keys", torn);
-    cli_json_put(root, "unchecked_groups", cli_group_array(cut->gaps));
+    cli_json_put(root, "unchecked_groups", document_group_array(cut->gaps));
 }
 
 void restore_print_cut(const struct cut *cut)
@@ -95,7 +95,7 @@ void restore_print_summary(const struct restore *restore)
     if (restore->cli->format == CLI_FORMAT_JSON) {
         json_t *root =
             json_pack("{s:I,s:o,s:o,s:o,s:o}", "keys", (json_int_t)keys_count, "missing_groups",
-                      cli_group_array(restore->missing), "tokens_restored",
+                      document_group_array(restore->missing), "tokens_restored",
                       list_names(&restore->tokens, ACCESS_TOKEN, false), "tokens_kept",
                       list_names(&restore->tokens, ACCESS_TOKEN, true), "roles_kept",
                       list_names(&restore->tokens, ACCESS_ROLE, true));

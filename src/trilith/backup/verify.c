@@ -36,7 +36,7 @@ static void print_json(const struct source *source, const struct backup_input *i
         "{s:I,s:I,s:s,s:I,s:b,s:o,s:o}", "keys", (json_int_t)backup_keys_count(summary), "bytes",
         (json_int_t)summary->bytes, "cluster_id", id, "time_us", (json_int_t)head->time_us,
         "sharded", head->data_groups_count > 1, "groups", groups, "missing_groups",
-        cli_group_array(backup_all_groups(head) & ~head->groups));
+        document_group_array(backup_all_groups(head) & ~head->groups));
     TL_ASSERT(root != NULL);
     backup_tokens_describe(tokens, root);
     cli_json_put(root, "partial", json_boolean(head->is_partial));

@@ -80,9 +80,9 @@ static const char *find_defect(const struct check *check, const struct cli_membe
 
     if ((document_damaged_groups(member->status) >> id & 1) != 0) return "its table is damaged";
     if (!json_is_true(json_object_get(member->status, "ready"))) return "it is not ready";
-    if (cli_find_group(member->cluster, id) == NULL) return "it has no replica";
-    const json_t *group = cli_find_group(leader->cluster, id);
-    if (cli_lists(json_object_get(group, "differing"), address))
+    if (document_find_group(member->cluster, id) == NULL) return "it has no replica";
+    const json_t *group = document_find_group(leader->cluster, id);
+    if (document_lists(json_object_get(group, "differing"), address))
         return "its state differs from the leader's";
 
     /* A group that is already full must not prevent the restarts that give it more space. */
@@ -122,7 +122,8 @@ static bool is_involved(const struct check *check, uint32_t id)
         const char *address = check->survey.members[i].address;
         if (!is_stopped(check, address)) continue;
         const json_t *own = cli_survey_find(&check->survey, address)->cluster;
-        if (cli_find_group(own, 0) == NULL || cli_find_group(own, id) != NULL) return true;
+        if (document_find_group(own, 0) == NULL || document_find_group(own, id) != NULL)
+            return true;
     }
     return false;
 }
@@ -135,7 +136,7 @@ static struct voters read_voters(const struct cli_survey *survey, const json_t *
         const json_t *addresses = json_object_get(group, half == 0 ? "voters" : "outgoing");
         for (uint32_t i = 0; i < TL_MIN(survey->members_count, CLUSTER_MEMBERS_MAX); i++) {
             const struct cli_member *member = &survey->members[i];
-            if (cli_lists(addresses, member->address) &&
+            if (document_lists(addresses, member->address) &&
                 cli_survey_find(survey, member->address) == member)
                 member_set_add(&voters.halves[half], i);
         }
@@ -185,7 +186,7 @@ static enum obstacle check_voters(struct check *check, const struct cli_member *
 /* Returns whether the member may still need events of the group from a member to be stopped. */
 static bool needs_history(const struct check *check, const struct cli_member *member, uint32_t id)
 {
-    const json_t *group = cli_find_group(member->status, id);
+    const json_t *group = document_find_group(member->status, id);
     return json_is_true(json_object_get(group, "backfilling")) &&
            !is_stopped(check, member->address) && is_involved(check, id);
 }
@@ -196,7 +197,7 @@ static enum obstacle check_group(struct check *check, uint32_t id)
     const struct cli_member *leader = cli_survey_leader(survey, id);
     if (leader == NULL) return is_involved(check, id) ? IS_UNKNOWN : NO_OBSTACLE;
     if (check->commits[id] == 0) {
-        check->commits[id] = cli_json_integer(cli_find_group(leader->cluster, id), "commit");
+        check->commits[id] = cli_json_integer(document_find_group(leader->cluster, id), "commit");
     }
 
     /* A replica that may become the next leader may still have the previous configuration. */
@@ -204,7 +205,7 @@ static enum obstacle check_group(struct check *check, uint32_t id)
     for (size_t i = 0; i < survey->members_count; i++) {
         const struct cli_member *member = &survey->members[i];
         if (member != leader && find_defect(check, leader, id, member->address) != NULL) continue;
-        const json_t *group = cli_find_group(member->cluster, id);
+        const json_t *group = document_find_group(member->cluster, id);
         enum obstacle obstacle = check_voters(check, leader, id, read_voters(survey, group));
         if (obstacle == NO_OBSTACLE && needs_history(check, member, id)) obstacle = LOSES_HISTORY;
         if (obstacle > worst) worst = obstacle;
@@ -253,7 +254,7 @@ static int run_check(struct cli *cli, struct check *check)
 
     memset(check->groups, 0, sizeof check->groups);
     (void)json_object_clear(check->uncounted);
-    uint32_t groups_count = cli_is_sharded(check->survey.cluster) ? GROUPS_COUNT : 2;
+    uint32_t groups_count = document_is_sharded(check->survey.cluster) ? GROUPS_COUNT : 2;
     for (uint32_t id = 0; id < groups_count; id++) {
         check->groups[check_group(check, id)] |= UINT64_C(1) << id;
     }
@@ -278,7 +279,7 @@ static void print_json(const struct check *check)
     json_t *root = json_pack("{s:s, s:b}", kind_of(check), name_of(check), "can_stop",
                              code_of(check) == TRILITH_OK);
     for (int obstacle = LOSES_HISTORY; obstacle < OBSTACLES_COUNT; obstacle++) {
-        cli_json_put(root, outputs[obstacle].name, cli_group_array(check->groups[obstacle]));
+        cli_json_put(root, outputs[obstacle].name, document_group_array(check->groups[obstacle]));
     }
     cli_json_put(root, "not_counted", json_incref(check->uncounted));
     json_t *must_return = json_object_get(check->survey.cluster, "must_return");

@@ -7,14 +7,6 @@
 #include "trilith/diagnosis/diagnosis.h"
 #include "trilith/diagnosis/document.h"
 
-/* The names under which verbs outside this folder call functions of document.h. */
-#define cli_find_group document_find_group
-#define cli_group_array document_group_array
-#define cli_group_set document_group_set
-#define cli_groups_with_table document_groups_with_table
-#define cli_is_sharded document_is_sharded
-#define cli_lists document_lists
-
 /* ---- survey.c ---- */
 
 /* A member of the cluster, and the responses of the node that has the member's store. */

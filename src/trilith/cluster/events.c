@@ -4,6 +4,7 @@
 #include <jansson.h>
 #include <stdio.h>
 
+#include "../common/report.h"
 #include "cluster.h"
 
 #define UNREACHABLE_NAMED_MAX 5u
@@ -27,10 +28,9 @@ static void warn_of_unreachable(const json_t *addresses)
 {
     (void)fflush(stdout); /* The warnings follow the table, and main() reports a failure. */
     if (json_array_size(addresses) > UNREACHABLE_NAMED_MAX) {
-        (void)fprintf(stderr,
-                      "trilith: events: the events of %zu members may be missing, because they are "
-                      "unreachable\n",
-                      json_array_size(addresses));
+        (void)report_error("the events of %zu members may be missing, because they are "
+                           "unreachable",
+                           json_array_size(addresses));
         return;
     }
     size_t i;

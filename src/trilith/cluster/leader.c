@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "../common/report.h"
 #include "cluster.h"
 
 #define PATH "/v1/cluster/leader"
@@ -66,9 +67,9 @@ static json_t *find_successor(struct cli *cli, long long group, int *out_code)
     json_t *root = ask(cli, group, NULL, true, out_code);
     const char *refused = json_string_value(json_object_get(root, "refused"));
     if (refused != NULL) {
-        (void)fprintf(stderr, "trilith: leader: %s (%s)\n", cli_json_text(root, "reason"), refused);
+        (void)report_error("%s (%s)", cli_json_text(root, "reason"), refused);
     } else if (root != NULL && !json_is_string(json_object_get(root, "leader"))) {
-        (void)fprintf(stderr, "trilith: leader: the response names no successor\n");
+        (void)report_error("the response names no successor");
     } else {
         return root;
     }
@@ -112,9 +113,8 @@ static int transfer_all(struct cli *cli, bool *is_temporary)
     int code = TRILITH_OK;
     json_t *cluster = cli_parse_or_report(&response, status, "leader", &code);
     if (cluster != NULL && json_array_size(json_object_get(cluster, "groups")) == 0) {
-        (void)fprintf(stderr, "trilith: leader: there is no cluster yet\n");
-        code = TRILITH_UNAVAILABLE;
-    } else if (cli_is_sharded(cluster) && cli->args_count <= 1) {
+        code = report_exit(TRILITH_UNAVAILABLE, "there is no cluster yet");
+    } else if (document_is_sharded(cluster) && cli->args_count <= 1) {
         cli_stay_at_node(cli, &response); /* Another node has replicas of other groups. */
     }
     trilith_response_clear(&response);
@@ -140,7 +140,7 @@ static int connect_successor(struct cli *cli, const char *address,
     struct cli_survey survey;
     int code = cli_survey_begin(cli, "leader", &survey);
     const struct cli_member *member = cli_survey_find(&survey, address);
-    if (cli_is_sharded(survey.cluster) && member != NULL && member->status != NULL) {
+    if (document_is_sharded(survey.cluster) && member != NULL && member->status != NULL) {
         *out_client = cli_connect_member(cli, member, cli->timeout_ms);
     }
     cli_survey_end(&survey);

@@ -24,8 +24,8 @@ static bool has_role(const json_t *member, const char *role)
 static const char *describe_role(const json_t *cluster, const struct cli_member *member)
 {
     if (has_role(member->entry, "non_voter")) return "non-voter";
-    const json_t *group = cli_find_group(cluster, 0);
-    bool votes = cli_lists(json_object_get(group, "voters"), member->address);
+    const json_t *group = document_find_group(cluster, 0);
+    bool votes = document_lists(json_object_get(group, "voters"), member->address);
     return has_role(member->entry, "voter") && !votes ? "learner"
                                                       : cli_json_text(member->entry, "role");
 }
@@ -42,7 +42,7 @@ static void add_member(struct cli_table *table, const json_t *cluster,
     cli_table_set(table, row, column++, "%s", is_live ? "yes" : "no");
     cli_table_set(table, row, column++, "%s", cli_json_text(entry, "store_id"));
     cli_table_set(table, row, column++, "%s", cli_json_text(member->status, "version"));
-    if (cli_is_sharded(cluster)) cli_table_set_shard(table, row, column++, entry);
+    if (document_is_sharded(cluster)) cli_table_set_shard(table, row, column++, entry);
     if (document_has_zones(cluster)) cli_table_set_zone(table, row, column, entry);
 }
 
@@ -60,7 +60,7 @@ static void print_members(const struct cli_survey *survey)
     const json_t *cluster = survey->cluster;
     static const char *const heads[] = {"ADDRESS", "ROLE", "LIVE", "STORE", "VERSION", "SHARD"};
     static struct cli_table table;
-    bool is_sharded = cli_is_sharded(cluster);
+    bool is_sharded = document_is_sharded(cluster);
     bool is_large = document_is_large(cluster);
     bool has_non_voters = false;
 
@@ -123,14 +123,14 @@ static const json_t *find_address(const json_t *document, const char *array, con
 /* A voter keeps its vote until the nodes that have joined before its removal can vote. */
 static void explain_dead_joiners(struct wait *wait)
 {
-    const json_t *learners = json_object_get(cli_find_group(wait->cluster, 0), "learners");
+    const json_t *learners = json_object_get(document_find_group(wait->cluster, 0), "learners");
     size_t i;
     json_t *member;
     json_array_foreach(json_object_get(wait->cluster, "members"), i, member)
     {
         const char *address = cli_json_text(member, "address");
         if (json_is_true(json_object_get(member, "live")) || !has_role(member, "voter") ||
-            !cli_lists(learners, address))
+            !document_lists(learners, address))
             continue;
         wait_explain(
             wait, "%s failed before it became a voter. Start it, remove it, or add another node.",
@@ -145,7 +145,7 @@ static enum wait_verdict judge_removal(struct wait *wait, const json_t *report)
     const json_t *member = find_address(wait->cluster, "members", cli_json_text(report, "address"));
     if (member == NULL) return WAIT_COMPLETE;
     if (!has_role(member, "leaving")) return WAIT_ADDRESS_IN_USE;
-    if (!cli_is_sharded(wait->cluster)) explain_dead_joiners(wait);
+    if (!document_is_sharded(wait->cluster)) explain_dead_joiners(wait);
     return WAIT_PENDING;
 }
 
@@ -183,10 +183,10 @@ static enum wait_verdict judge_keeping(struct wait *wait, const json_t *report)
     enum wait_verdict verdict = judge_addition(wait, report);
     if (verdict != WAIT_COMPLETE) return verdict;
 
-    int groups_count = cli_is_sharded(wait->cluster) ? 1 : 2;
+    int groups_count = document_is_sharded(wait->cluster) ? 1 : 2;
     for (int id = 0; id < groups_count && has_role(member, "voter"); id++) {
-        const json_t *voters = json_object_get(cli_find_group(wait->cluster, id), "voters");
-        if (!cli_lists(voters, address)) return WAIT_PENDING;
+        const json_t *voters = json_object_get(document_find_group(wait->cluster, id), "voters");
+        if (!document_lists(voters, address)) return WAIT_PENDING;
     }
     return wait_is_settled(wait) ? WAIT_COMPLETE : WAIT_PENDING;
 }

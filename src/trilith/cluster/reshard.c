@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "../common/report.h"
 #include "wait.h"
 
 #include "trilith/base/decimal.h"
@@ -67,10 +68,8 @@ int cli_reshard(struct cli *cli)
 {
     unsigned long count = parse_count(cli->args[0]);
     if (count == 0) {
-        (void)fprintf(stderr,
-                      "trilith: reshard: the number of shards must be from 1 to %u, not \"%s\"\n",
-                      TABLETS_COUNT, cli->args[0]);
-        return TRILITH_USAGE;
+        return report_exit(TRILITH_USAGE, "the number of shards must be from 1 to %u, not \"%s\"",
+                           TABLETS_COUNT, cli->args[0]);
     }
 
     int code = cli_check_endpoints(cli, "reshard");

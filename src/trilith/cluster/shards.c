@@ -118,7 +118,7 @@ static void print_nodes(const json_t *cluster)
         size_t k;
         json_array_foreach(json_object_get(cluster, "shards"), k, shard)
         {
-            is_guest |= cli_lists(json_object_get(shard, "guests"), address);
+            is_guest |= document_lists(json_object_get(shard, "guests"), address);
         }
         (void)printf("%s belongs to no shard%s.\n", address,
                      is_guest ? ", but has replicas as a guest" : "");

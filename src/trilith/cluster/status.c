@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "../common/report.h"
 #include "cluster.h"
 #include "trilith/base/assert.h"
 #include "trilith/wire/tablet.h"
@@ -132,7 +133,7 @@ static unsigned long long lag_of(const struct cli_survey *survey, const json_t *
     const struct cli_member *leader = cli_survey_leader(survey, id);
     unsigned long long commit = cli_json_number(group, "leader_commit");
     if (leader != NULL && !json_is_string(json_object_get(group, "leader")))
-        commit = cli_json_number(cli_find_group(leader->status, id), "commit");
+        commit = cli_json_number(document_find_group(leader->status, id), "commit");
     unsigned long long applied = cli_json_number(group, "applied");
     return commit > applied ? commit - applied : 0;
 }
@@ -141,7 +142,7 @@ static unsigned long long lag_of(const struct cli_survey *survey, const json_t *
 static void add_summary(struct cli_table *table, struct notes *notes, const json_t *member,
                         const json_t *root, const struct cli_survey *survey)
 {
-    bool is_sharded = cli_is_sharded(survey->cluster);
+    bool is_sharded = document_is_sharded(survey->cluster);
     unsigned tablets_count = 0, led_count = 0;
     unsigned long long lag = 0;
     size_t i;
@@ -155,7 +156,7 @@ static void add_summary(struct cli_table *table, struct notes *notes, const json
     }
 
     uint32_t row = table->rows_count;
-    const json_t *data = cli_find_group(root, 1);
+    const json_t *data = document_find_group(root, 1);
     bool is_non_voter = strcmp(cli_json_text(member, "role"), "non_voter") == 0;
     const char *role = is_non_voter ? "non-voter" : cli_json_text(data, "role");
     cli_table_set(table, row, 0, "%s", cli_json_text(member, "address"));
@@ -183,7 +184,7 @@ static void add_node(struct cli_table *table, struct notes *notes, const json_t 
     } else if (only_group < 0) {
         add_summary(table, notes, member, root, survey);
     } else {
-        add_replica(table, notes, address, root, cli_find_group(root, only_group));
+        add_replica(table, notes, address, root, document_find_group(root, only_group));
     }
 }
 
@@ -221,14 +222,15 @@ static bool may_have_replica(const struct cli_survey *survey, const char *addres
 {
     bool is_known = false;
     for (size_t i = 0; i < survey->members_count; i++) {
-        const json_t *group = cli_find_group(survey->members[i].cluster, id);
+        const json_t *group = document_find_group(survey->members[i].cluster, id);
         const json_t *voters = json_object_get(group, "voters");
-        if (cli_lists(voters, address) || cli_lists(json_object_get(group, "learners"), address) ||
-            cli_lists(json_object_get(group, "outgoing"), address))
+        if (document_lists(voters, address) ||
+            document_lists(json_object_get(group, "learners"), address) ||
+            document_lists(json_object_get(group, "outgoing"), address))
             return true;
         is_known |= json_array_size(voters) > 0;
     }
-    return !is_known && id <= (cli_is_sharded(survey->cluster) ? TABLETS_COUNT : 1);
+    return !is_known && id <= (document_is_sharded(survey->cluster) ? TABLETS_COUNT : 1);
 }
 
 /* Adds the rows and the notes of a member. With zones, the table's last column is the zone. */
@@ -239,7 +241,7 @@ static void add_member(struct cli_table *table, struct notes *notes, const struc
     int64_t group = cli->options->group;
     if (group < 0 || member->status != NULL || may_have_replica(survey, member->address, group))
         add_node(table, notes, member->entry, member->status, group, survey);
-    if (cli_is_sharded(survey->cluster) && group < 0)
+    if (document_is_sharded(survey->cluster) && group < 0)
         cli_table_set_shard(table, row, 1, member->entry);
     if (row < table->rows_count && document_has_zones(survey->cluster))
         cli_table_set_zone(table, row, table->columns_count - 1, member->entry);
@@ -300,7 +302,7 @@ static void print_findings(const struct cli_survey *survey)
 {
     cli_print_security(survey);
     cli_print_findings(survey, TOPIC_CLUSTER);
-    if (cli_is_sharded(survey->cluster)) print_cross_tablet(survey);
+    if (document_is_sharded(survey->cluster)) print_cross_tablet(survey);
     for (enum finding_topic topic = TOPIC_SHARDS; topic <= TOPIC_TOLERANCE; topic++)
         cli_print_findings(survey, topic);
 }
@@ -314,7 +316,7 @@ static int print_table(const struct cli *cli, struct cli_survey *survey)
         {"NODE", "SHARD", "STATE", "TABLETS", "LEADS", "BEHIND", "VERSION"},
         {"NODE", "GROUP", "ROLE", "TERM", "COMMIT", "APPLIED", "REVISION", "VERSION"}};
     static struct cli_table table;
-    bool is_sharded = cli_is_sharded(cluster), is_summary = cli->options->group < 0;
+    bool is_sharded = document_is_sharded(cluster), is_summary = cli->options->group < 0;
     cli_table_begin(&table, heads[is_summary ? is_sharded : 2], is_summary ? 7 : 8);
     struct notes notes = {};
     if (document_has_zones(cluster)) cli_table_set(&table, 0, table.columns_count, "ZONE");
@@ -325,9 +327,8 @@ static int print_table(const struct cli *cli, struct cli_survey *survey)
     if (survey->members_count == 0) add_sole_node(&table, &notes, cli, survey);
 
     if (cli->options->group >= 0 && table.rows_count == 1) {
-        (void)fprintf(stderr, "trilith: status: no node has a replica of group %lld\n",
-                      (long long)cli->options->group);
-        return TRILITH_NOT_FOUND;
+        return report_exit(TRILITH_NOT_FOUND, "no node has a replica of group %lld",
+                           (long long)cli->options->group);
     }
 
     if (is_brief) {

@@ -182,7 +182,7 @@ static void explain_obstacles(struct wait *wait)
     json_array_foreach(json_object_get(wait->cluster, "shards"), i, item)
     {
         if (json_array_size(json_object_get(item, "without_quorum")) == 0) continue;
-        if (cli_is_sharded(wait->cluster)) {
+        if (document_is_sharded(wait->cluster)) {
             wait_explain(wait, "Shard %lld has no quorum. Start its nodes that are down.",
                          cli_json_integer(item, "id"));
         } else {
@@ -243,7 +243,7 @@ static int poll_until_over(struct wait *wait, const json_t *report, wait_judge j
         }
 
         /* A node that is cut off would never see the end, and would blame the wrong nodes. */
-        const json_t *group = cli_find_group(wait->cluster, 0);
+        const json_t *group = document_find_group(wait->cluster, 0);
         bool has_quorum = has_responded && json_is_true(json_object_get(group, "has_quorum"));
         lost_count = has_quorum ? 0 : lost_count + 1;
         bool are_all_lost = has_responded && lost_count > json_array_size(wait->endpoints);

@@ -108,10 +108,11 @@ static bool add_field(struct strbuf *line, const json_t *row, const char *member
         return true;
     }
     struct cli_bytes text = decode(row, member);
-    bool is_added = text.data != NULL || report_error("the response has malformed base64");
-    if (is_added && strcmp(member, "key") == 0) {
+    if (text.data == NULL) return report_error("the response has malformed base64");
+    bool is_added = true;
+    if (strcmp(member, "key") == 0) {
         is_added = add_key(line, row, text);
-    } else if (is_added) {
+    } else {
         add_escaped(line, bytes_make(text.data, text.count));
     }
     free(text.data);

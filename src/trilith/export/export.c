@@ -81,8 +81,8 @@ static uint64_t find_tablets_with_leader(const json_t *cluster)
     json_t *shard;
     json_array_foreach(json_object_get(cluster, "shards"), i, shard)
     {
-        set |= cli_group_set(json_object_get(shard, "tablets")) &
-               ~cli_group_set(json_object_get(shard, "without_leader"));
+        set |= document_group_set(json_object_get(shard, "tablets")) &
+               ~document_group_set(json_object_get(shard, "without_leader"));
     }
     return set;
 }
@@ -113,7 +113,7 @@ static int find_replica(const struct cli_survey *survey, struct member_set skipp
     int found = -1;
     long long most = -1;
     for (uint32_t i = 0; i < survey->members_count && i < CLUSTER_MEMBERS_MAX; i++) {
-        const json_t *replica = cli_find_group(survey->members[i].cluster, group);
+        const json_t *replica = document_find_group(survey->members[i].cluster, group);
         if (replica == NULL || json_is_false(json_object_get(replica, "filled"))) continue;
         if (member_set_has(skipped, i) || cli_json_integer(replica, "applied") <= most) continue;
         most = cli_json_integer(replica, "applied");
@@ -220,7 +220,7 @@ static int export_cluster(struct cli *cli, const char *path)
         .is_local =
             cli->options->consistency != NULL && strcmp(cli->options->consistency, "local") == 0,
         .file = {.format = cli->format,
-                 .tablets_count = cli_is_sharded(survey.cluster) ? TABLETS_COUNT : 1},
+                 .tablets_count = document_is_sharded(survey.cluster) ? TABLETS_COUNT : 1},
         .with_leader = find_tablets_with_leader(survey.cluster),
         .survey = &survey,
         .progress = progress_begin(0, "export"),

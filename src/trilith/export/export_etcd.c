@@ -312,7 +312,7 @@ static bool has_shards(const struct cli *cli)
     struct trilith_response response;
     enum trilith_status status;
     json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &response, &status);
-    const bool is_sharded = cluster != NULL && cli_is_sharded(cluster);
+    const bool is_sharded = cluster != NULL && document_is_sharded(cluster);
     trilith_response_clear(&response);
     json_decref(cluster);
     return is_sharded;

@@ -44,7 +44,8 @@ bool export_file_add(struct export_file *file, const struct trilith_item *item)
 static bool write_end(struct export_file *file)
 {
     json_t *end = json_pack("{s:I}", "keys", (json_int_t)file->keys_count);
-    if (file->missing != 0) cli_json_put(end, "missing_tablets", cli_group_array(file->missing));
+    if (file->missing != 0)
+        cli_json_put(end, "missing_tablets", document_group_array(file->missing));
     /* Only a later export to the same name needs the id, and older versions cannot import it. */
     if (!file->output.is_stream) cli_json_put(end, "cluster_id", json_string(file->cluster_id));
     bool is_written = write_line(file, end);

@@ -112,7 +112,7 @@ static uint64_t find_first(const struct cli_survey *survey, raft_group group)
 {
     uint64_t lowest = 0;
     for (size_t i = 0; i < survey->members_count; i++) {
-        const json_t *replica = cli_find_group(survey->members[i].status, group);
+        const json_t *replica = document_find_group(survey->members[i].status, group);
         uint64_t first = cli_json_number(replica, "history_first");
         if (first != 0 && (lowest == 0 || first < lowest)) lowest = first;
     }
@@ -124,7 +124,7 @@ static uint64_t find_purged(const struct cli_survey *survey, raft_group group)
 {
     uint64_t highest = 0;
     for (size_t i = 0; i < survey->members_count; i++) {
-        const json_t *replica = cli_find_group(survey->members[i].status, group);
+        const json_t *replica = document_find_group(survey->members[i].status, group);
         highest = TL_MAX(highest, cli_json_number(replica, "purged_revision"));
     }
     return highest;
@@ -136,7 +136,7 @@ static uint64_t find_purged(const struct cli_survey *survey, raft_group group)
 static int skip_dropped(struct pass *pass, const struct cli_survey *survey, uint32_t margin_percent)
 {
     struct history_reader *reader = pass->reader;
-    bool is_sharded = cli_is_sharded(survey->cluster);
+    bool is_sharded = document_is_sharded(survey->cluster);
     uint64_t initial = is_sharded ? 0 : 1; /* the revision of a new group */
     struct position start = pass->present;
     for (uint32_t i = 0; i < start.parts_count; i++) {

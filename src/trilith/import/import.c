@@ -908,7 +908,7 @@ int cli_import(struct cli *cli)
     int code = cluster != NULL ? TRILITH_OK : cli_report(&response, status, "import");
     trilith_response_clear(&response);
     if (cluster != NULL) {
-        import->is_sharded = cli_is_sharded(cluster);
+        import->is_sharded = document_is_sharded(cluster);
         code = run(import, in);
     }
 

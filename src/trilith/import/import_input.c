@@ -313,7 +313,8 @@ static enum import_step next_line(struct import_input *input, struct import_row 
 /* ---- entries of etcd and Consul ---- */
 
 /* The members of an entry. Both formats have the first two. */
-enum { ENTRY_KEY, ENTRY_VALUE, ENTRY_MEMBERS_MAX = 6 };
+enum { ENTRY_KEY, ENTRY_VALUE };
+enum { ENTRY_MEMBERS_MAX = 6 };
 enum { ETCD_LEASE = 2 };
 enum { CONSUL_FLAGS = 2, CONSUL_NAMESPACE, CONSUL_PARTITION };
 

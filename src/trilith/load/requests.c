@@ -152,7 +152,8 @@ static void parse_head(struct response *response, const char *head_end)
     response->body_left = 0;
     response->leader_at = 0;
     /* A malformed status line leaves the status 0, which counts as a failure. */
-    (void)sscanf(response->head, "HTTP/1.1 %d", &response->status);
+    if (strncmp(response->head, "HTTP/1.1 ", 9) == 0)
+        response->status = (int)strtol(response->head + 9, NULL, 10);
     for (const char *line = response->head; line < head_end; line = strstr(line, "\r\n") + 2) {
         if (strncasecmp(line, "content-length:", 15) == 0) {
             response->body_left = strtoull(line + 15, NULL, 10);

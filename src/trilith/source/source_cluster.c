@@ -198,7 +198,7 @@ static bool connect_provider(struct fetch *fetch, struct provider *provider)
  * because a leader has more work. */
 static uint64_t rank_provider(const struct provider *provider, raft_group group, bool is_ahead)
 {
-    const json_t *replica = cli_find_group(provider->member->status, group);
+    const json_t *replica = document_find_group(provider->member->status, group);
     bool is_leader = strcmp(cli_json_text(replica, "role"), "leader") == 0;
     uint64_t rank = is_ahead ? 0 : provider->failures_count;
     rank = 2 * rank + !provider->is_checked;
@@ -509,7 +509,7 @@ static enum outcome attempt(struct fetch *fetch, struct held *held)
  * members, so that these prepare their snapshots in parallel. */
 static uint64_t rank_for_tablet(const struct provider *provider, raft_group tablet)
 {
-    const json_t *replica = cli_find_group(provider->member->status, tablet);
+    const json_t *replica = document_find_group(provider->member->status, tablet);
     uint64_t rank = 2 * (uint64_t)provider->failures_count + !provider->is_checked;
     rank = 2 * rank + (replica == NULL);
     rank = TABLETS_COUNT * rank + provider->tablets_count;
@@ -685,7 +685,7 @@ static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint
 
 static uint32_t count_data_groups(const struct cli_survey *survey)
 {
-    return cli_is_sharded(survey->cluster) ? TABLETS_COUNT : 1;
+    return document_is_sharded(survey->cluster) ? TABLETS_COUNT : 1;
 }
 
 /* Returns the set of groups for which no responding replica reports a quorum. */
@@ -695,7 +695,7 @@ static uint32_t find_unavailable(const struct cli_survey *survey)
     for (raft_group group = 0; group <= count_data_groups(survey); group++) {
         bool has_quorum = false;
         for (size_t i = 0; i < survey->members_count; i++) {
-            const json_t *replica = cli_find_group(survey->members[i].status, group);
+            const json_t *replica = document_find_group(survey->members[i].status, group);
             has_quorum |= json_is_true(json_object_get(replica, "has_quorum"));
         }
         if (!has_quorum) groups |= 1u << group;
@@ -779,7 +779,7 @@ int source_cluster_save(struct cli *cli, struct source *source, struct backup_ou
         source->is_partial = allows_missing && unavailable != 0;
         code = fetch_groups(cli, &survey, source->is_partial ? unavailable : 0, source, output);
         if (code == TRILITH_UNAVAILABLE && !allows_missing && unavailable != 0 &&
-            cli_is_sharded(survey.cluster)) {
+            document_is_sharded(survey.cluster)) {
             (void)report_error("`backup --allow-missing` saves the groups that have a quorum");
         }
     }
