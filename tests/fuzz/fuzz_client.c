@@ -32,7 +32,9 @@ static void expect_same_row(const struct import_row *row)
                           bytes_make(copy.key.data, copy.key.count)));
     TL_ASSERT(import_row_is_equal(row, copy.value.data, copy.value.count, copy.content_type));
     TL_ASSERT(row->ttl_s == copy.ttl_s);
-    if (import_row_fits_kvs(row)) import_row_make_form(row, &body);
+    struct strbuf form = {};
+    if (import_row_fits_kvs(row)) import_row_make_form(row, &form);
+    strbuf_clear(&form);
     import_row_clear(&copy);
     json_decref(txn);
 }

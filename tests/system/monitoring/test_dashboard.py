@@ -501,7 +501,7 @@ def node(cluster):
 
 
 def test_a_healthy_cluster_is_shown(browser, cluster):
-    browser.wait_summary("good", "All nodes are up, and the cluster can lose 2 nodes.")
+    browser.wait_summary("good", "All nodes are up.", "Can lose 2 more nodes.")
     assert browser.run("return location.pathname") == "/ui/"
     assert "This node is open" in browser.text("#open")
     assert not browser.text("#login")
