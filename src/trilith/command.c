@@ -316,6 +316,20 @@ static void set_if_match(const struct value *value)
     write->if_absent = write->if_match == 0;
 }
 
+static void add_exclusion(const struct value *value)
+{
+    typeof(value->command->options.config) *config = &value->command->options.config;
+    if (value->count == 0 || value->count > 200 || !utf8_is_valid(bytes_of(value->text))) {
+        (void)command_refuse(value->command,
+                             "--exclude takes a pattern of 1 to 200 bytes in UTF-8");
+    } else if (config->exclusions_count == CLI_EXCLUSIONS_MAX) {
+        (void)command_refuse(value->command, "--exclude takes at most %u patterns",
+                             CLI_EXCLUSIONS_MAX);
+    } else {
+        config->exclusions[config->exclusions_count++] = value->text;
+    }
+}
+
 static void set_leased(const struct value *value)
 {
     bool skips = strcmp(value->text, "skip") == 0;
@@ -556,11 +570,6 @@ static const char *check_versions(const struct verb *verb, const struct cli *cli
                    ? "--count 0 and --deleted-for exclude each other"
                    : NULL;
     }
-    if (verb->run == cli_versions_rollback) {
-        return (options->archive.until_ms != 0) == (options->archive.until_revision != 0)
-                   ? "expected either --until or --until-revision"
-                   : NULL;
-    }
     if (verb->run != cli_versions_revert && verb->run != cli_versions_purge) return NULL;
 
     bool has_key = cli->args_count > 1;
@@ -570,6 +579,23 @@ static const char *check_versions(const struct verb *verb, const struct cli *cli
     if (options->scan.prefix == NULL) return has_key ? NULL : "a key or --prefix is missing";
     if (has_key) return "KEY and --prefix exclude each other";
     return options->scan.prefix_bytes == 0 ? "--prefix is empty" : NULL;
+}
+
+/* Returns what is wrong with a sync or a rollback, or NULL. */
+static const char *check_release(const struct verb *verb, const struct cli *cli)
+{
+    const struct cli_options *options = cli->options;
+    if (options->is_dry_run && options->config.awaits_hosts)
+        return "--dry-run and --wait exclude each other";
+    if (verb->run == cli_rollback) {
+        int points_count = (options->archive.until_ms != 0) +
+                           (options->archive.until_revision != 0) + (options->config.release != 0);
+        return points_count > 1 ? "--to, --until and --until-revision exclude each other" : NULL;
+    }
+    if (options->config.source_prefix == NULL)
+        return cli->args_count < 2 ? "an argument is missing" : NULL;
+    if (options->format != NULL) return "--from and --format exclude each other";
+    return cli->args_count > 1 ? "--from replaces the directory or the file" : NULL;
 }
 
 /* Returns what is wrong with the arguments, or NULL. */
@@ -584,6 +610,7 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
 
     if (verb->sources != 0)
         return has_key && cli->args[cli->args_count - 1][0] == '\0' ? "an argument is empty" : NULL;
+    if (verb->run == cli_sync || verb->run == cli_rollback) return check_release(verb, cli);
     if (strcmp(verb->name, "archive") == 0) return check_archive(verb, options);
     if (strcmp(verb->name, "versions") == 0) return check_versions(verb, cli);
     if (options->added_prefix != NULL && options->added_prefix_bytes == 0)
@@ -652,6 +679,12 @@ static void parse_by_verb(struct cli_command *command)
         .command = command, .option = "since", .text = options->watch.since};
     if (since.text != NULL && verb->run != cli_watch)
         options->archive.since_ms = parse_since_ms(since);
+
+    /* For a sync, --from is a prefix instead. */
+    const struct value from = {
+        .command = command, .option = "from", .text = options->config.source_prefix};
+    if (from.text != NULL && verb->run != cli_sync)
+        options->log_from = (uint64_t)parse_number(&from, 1, INT64_MAX);
 
     const struct value mode = {.command = command, .option = "mode", .text = command->mode};
     if (mode.text != NULL && verb->run == cli_mirror) {

@@ -75,12 +75,14 @@ libcli_a_SOURCES += src/trilith/versions/changes.c src/trilith/versions/indexes.
     src/trilith/versions/keep.c src/trilith/versions/key_history.c src/trilith/versions/key_history.h \
     src/trilith/versions/list.c src/trilith/versions/past_select.c src/trilith/versions/past_select.h \
     src/trilith/versions/past_state.c src/trilith/versions/past_state.h src/trilith/versions/purge.c \
+    src/trilith/versions/releases.c src/trilith/versions/releases.h \
     src/trilith/versions/revert.c src/trilith/versions/rules.c src/trilith/versions/rules.h
 libcli_a_SOURCES += src/trilith/sync/entries.c src/trilith/sync/entries.h src/trilith/sync/plan.c \
     src/trilith/sync/plan.h src/trilith/sync/preview.c src/trilith/sync/preview.h \
     src/trilith/sync/read_directory.c src/trilith/sync/read_file.c src/trilith/sync/rollback.c \
     src/trilith/sync/steps.c src/trilith/sync/steps.h src/trilith/sync/sync.c src/trilith/sync/sync.h
-libcli_a_SOURCES += src/trilith/keys/du.c src/trilith/keys/prefix.c src/trilith/keys/prefix.h
+libcli_a_SOURCES += src/trilith/keys/du.c src/trilith/keys/position.c src/trilith/keys/position.h \
+    src/trilith/keys/prefix.c src/trilith/keys/prefix.h
 libcli_a_SOURCES += src/trilith/deliver/exec.c src/trilith/deliver/generation.c \
     src/trilith/deliver/generation.h src/trilith/deliver/mirror.c src/trilith/deliver/mirror_dir.c \
     src/trilith/deliver/mirror_dir.h src/trilith/deliver/program.c src/trilith/deliver/program.h \

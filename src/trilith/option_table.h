@@ -54,7 +54,7 @@
         "send this Idempotency-Key instead of a random one")                                       \
     VALUE(GROUP, "group", "N", options.group, parse_number(value, 0, UINT32_MAX),                  \
         "only this Raft group (default: all)")                                                     \
-    VALUE(FROM, "from", "INDEX", options.log_from, parse_number(value, 1, INT64_MAX),              \
+    VALUE(FROM, "from", "INDEX", options.config.source_prefix, value->text,                        \
         "the index of the first entry to show")                                                    \
     VALUE(LIMIT, "limit", "N", options.limit, parse_number(value, 1, INT64_MAX),                   \
         "list at most N keys (default: all)")                                                      \
@@ -82,6 +82,26 @@
         "divide a change that is too large for one transaction; readers then see parts of it")     \
     FLAG(ALLOW_EMPTY, "allow-empty", options.config.allows_empty,                                  \
         "continue although the source has no keys")                                                \
+    FLAG(OVERWRITE, "overwrite", options.config.overwrites,                                        \
+        "also replace or delete the keys that have changed since the last sync")                   \
+    FLAG(REPLACE_ALL, "replace-all", options.config.replaces_all,                                  \
+        "continue although all present keys would be deleted")                                     \
+    OWN(EXCLUDE, "exclude", "PATTERN", add_exclusion,                                              \
+        "leave alone the keys whose names match, such as 'state/*'; may be repeated")              \
+    FLAG(NO_GIT, "no-git", options.config.ignores_git,                                             \
+        "take the files as they are, including those that Git ignores")                            \
+    FLAG(ANY_NAMES, "any-names", options.config.allows_any_names,                                  \
+        "allow keys that no mirror could write as files")                                          \
+    VALUE(TO, "to", "NUMBER", options.config.release, parse_number(value, 1, INT64_MAX),           \
+        "roll back to this release (default: the sync before the last sync)")                      \
+    FLAG(WAIT, "wait", options.config.awaits_hosts,                                                \
+        "wait until all live hosts have applied the release; fails if one rejects it")             \
+    VALUE(CHECK, "check", "COMMAND", options.config.check, value->text,                            \
+        "a shell command that must accept the files in $TRILITH_GENERATION before the switch")     \
+    VALUE(WAVE, "wave", "N", options.config.wave, (uint32_t)parse_number(value, 1, 99),            \
+        "report to the cluster, and take a state only after the hosts of wave N - 1")              \
+    FLAG(OVERRIDE, "override", options.config.overrides,                                           \
+        "replace variables that are already set, such as the defaults of an image")                \
     FLAG(FOLLOW, "follow", options.config.follows,                                                 \
         "keep the directory current, until a signal arrives")                                      \
     VALUE(LOCK_VALUE, "value", "TEXT", options.lock_value, value->text,                            \

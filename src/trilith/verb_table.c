@@ -46,7 +46,11 @@
 #define OPTIONS_PERIOD (OPTIONS_HISTORY | BIT(OPTION_SINCE) | BIT(OPTION_UNTIL))
 #define OPTIONS_SYNC                                                                   \
     (BIT(OPTION_DRY_RUN) | BIT(OPTION_YES) | BIT(OPTION_DIFF) | BIT(OPTION_IN_STEPS) | \
-     BIT(OPTION_ALLOW_EMPTY) | BIT(OPTION_SKIP_EXPIRING))
+     BIT(OPTION_ALLOW_EMPTY) | BIT(OPTION_SKIP_EXPIRING) | BIT(OPTION_EXCLUDE) |       \
+     BIT(OPTION_MESSAGE) | BIT(OPTION_WAIT))
+#define OPTIONS_ROLLBACK                                                              \
+    (OPTIONS_SYNC | BIT(OPTION_TO) | BIT(OPTION_UNTIL) | BIT(OPTION_UNTIL_REVISION) | \
+     BIT(OPTION_SKIP_LOST))
 #define OPTIONS_LOG_SHOW (BIT(OPTION_GROUP) | BIT(OPTION_FROM) | BIT(OPTION_LIMIT))
 
 static const char recover_notes[] =
@@ -145,8 +149,8 @@ const struct verb verbs[] = {
     {"history", NULL, "[KEY]",
      "list the versions of a key, or the recent deletions in a range; pass a listed revision to "
      "--revision, or a position to --at, to read that state",
-     cli_history, 0, 1, .options = OPTIONS_RANGE, .summary = "list the versions of a key",
-     .examples = "history color"},
+     cli_history, 0, 1, .options = OPTIONS_RANGE | BIT(OPTION_DIFF),
+     .summary = "list the versions of a key", .examples = "history color"},
     {"versions", "keep", "[PREFIX]",
      "keep the last --count versions of each key with this prefix, with their times and authors",
      cli_versions_keep, 1, 2,
@@ -165,12 +169,9 @@ const struct verb verbs[] = {
      2,
      .options = BIT(OPTION_REVISION) | BIT(OPTION_IF_MATCH) | BIT(OPTION_TTL) | BIT(OPTION_LEASE),
      .examples = "versions revert cfg/web.env --revision 812 --if-match 907"},
-    {"versions", "rollback", "PREFIX",
-     "return all keys with this prefix to their state of an earlier time, in one transaction",
-     cli_versions_rollback, 2, 2,
-     .options =
-         OPTIONS_SYNC | BIT(OPTION_UNTIL) | BIT(OPTION_UNTIL_REVISION) | BIT(OPTION_SKIP_LOST),
-     .timeout_ms = LONG_TIMEOUT_MS, .examples = "versions rollback cfg/ --until 14:30"},
+    {"versions", "rollback", "PREFIX", "the same as rollback", cli_rollback, 2, 2,
+     .options = OPTIONS_ROLLBACK, .timeout_ms = LONG_TIMEOUT_MS,
+     .examples = "versions rollback cfg/ --until 14:30"},
     {"versions", "purge", "[KEY]",
      "delete the earlier values of a key, or of all keys with a --prefix", cli_versions_purge, 1, 2,
      .options = BIT(OPTION_PREFIX) | BIT(OPTION_YES), .timeout_ms = PURGE_TIMEOUT_MS,
@@ -180,11 +181,24 @@ const struct verb verbs[] = {
      0, .examples = "checkpoint"},
 
     {"sync", NULL, "DIR|FILE PREFIX",
-     "make the keys with this prefix equal to a directory or a file, in one transaction", cli_sync,
-     2, 2, .options = OPTIONS_SYNC | BIT(OPTION_FORMAT), .timeout_ms = LONG_TIMEOUT_MS,
-     .heading = "Configuration", .summary = "make a prefix equal to a directory or a file",
+     "make the keys with this prefix equal to a directory, a file or another prefix, as a release",
+     cli_sync, 1, 2,
+     .options = OPTIONS_SYNC | BIT(OPTION_FORMAT) | BIT(OPTION_FROM) | BIT(OPTION_OVERWRITE) |
+                BIT(OPTION_REPLACE_ALL) | BIT(OPTION_NO_GIT) | BIT(OPTION_ANY_NAMES),
+     .timeout_ms = LONG_TIMEOUT_MS, .heading = "Configuration",
+     .summary = "make a prefix equal to a directory or a file",
      .examples = "sync ./config cfg/ --dry-run\n"
-                 "sync app.env env/ --yes"},
+                 "sync ./config cfg/ --yes --wait\n"
+                 "sync app.env env/ --yes\n"
+                 "sync --from staging/ cfg/"},
+    {"releases", NULL, "PREFIX", "list the last syncs and rollbacks of this prefix", cli_releases,
+     1, 1, .examples = "releases cfg/"},
+    {"rollback", NULL, "PREFIX",
+     "return all keys with this prefix to an earlier release or time, in one transaction",
+     cli_rollback, 1, 1, .options = OPTIONS_ROLLBACK, .timeout_ms = LONG_TIMEOUT_MS,
+     .summary = "return a prefix to an earlier release",
+     .examples = "rollback cfg/\n"
+                 "rollback cfg/ --to 12 --yes --wait"},
     {"mirror", NULL, "PREFIX DIR [-- COMMAND...]",
      "write the keys with this prefix to DIR/current, and run a command after each change",
      cli_mirror, 2, 2, .options = BIT(OPTION_FOLLOW) | BIT(OPTION_MODE) | BIT(OPTION_ALLOW_EMPTY),

@@ -22,6 +22,7 @@ enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_
 
 #define CLI_PAUSE_MS 50u /* the pause between two attempts of a request */
 
+#define CLI_EXCLUSIONS_MAX 32u
 #define CLI_GRANTS_MAX 32u
 #define CLI_TOKEN_SECONDS_MAX 315360000u /* the limit of --expires and --overlap */
 
@@ -146,6 +147,20 @@ struct cli_options {
         bool allows_steps;  /* --in-steps */
         bool allows_empty;  /* --allow-empty */
         bool follows;       /* --follow */
+
+        const char *source_prefix;                  /* --from */
+        const char *exclusions[CLI_EXCLUSIONS_MAX]; /* --exclude */
+        uint32_t exclusions_count;
+        uint64_t release;      /* --to */
+        bool overwrites;       /* --overwrite */
+        bool replaces_all;     /* --replace-all */
+        bool ignores_git;      /* --no-git */
+        bool allows_any_names; /* --any-names */
+        bool awaits_hosts;     /* --wait */
+
+        const char *check; /* --check */
+        uint32_t wave;     /* --wave */
+        bool overrides;    /* --override */
     } config;
     const char *added_prefix; /* --add-prefix */
     size_t added_prefix_bytes;
@@ -196,8 +211,9 @@ int cli_versions_list(struct cli *cli);
 int cli_versions_changes(struct cli *cli);
 int cli_versions_revert(struct cli *cli);
 int cli_versions_purge(struct cli *cli);
-int cli_versions_rollback(struct cli *cli);
 int cli_sync(struct cli *cli);
+int cli_releases(struct cli *cli);
+int cli_rollback(struct cli *cli);
 int cli_mirror(struct cli *cli);
 int cli_exec(struct cli *cli);
 int cli_du(struct cli *cli);

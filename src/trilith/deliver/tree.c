@@ -34,29 +34,10 @@ static void set_entry(json_t *table, const char *name, struct bytes value)
     TL_ASSERT(rc == 0);
 }
 
-/* Returns why a name is no plain relative path, or NULL. */
-static const char *check_path(struct bytes name, size_t path_bytes_max)
-{
-    if (name.count == 0 || name.data[name.count - 1] == '/') return "it ends with a slash";
-    if (memchr(name.data, '\0', name.count) != NULL) return "it contains a NUL byte";
-    if (name.count > path_bytes_max) return "its path would be too long";
-
-    size_t begin = 0;
-    for (size_t end = 0; end <= name.count; end++) {
-        if (end < name.count && name.data[end] != '/') continue;
-        struct bytes part = bytes_make(name.data + begin, end - begin);
-        if (part.count == 0) return "it has two slashes in a row";
-        if (part.count > NAME_MAX) return "a part of it is longer than 255 bytes";
-        if (bytes_equal(part, bytes_of(".")) || bytes_equal(part, bytes_of("..")))
-            return "a part of it is . or ..";
-        begin = end + 1;
-    }
-    return NULL;
-}
-
 void tree_apply(struct tree *tree, const struct prefix_item *item)
 {
-    const char *obstacle = check_path(item->name, tree->path_bytes_max);
+    const char *obstacle = item->name.count > tree->path_bytes_max ? "its path would be too long"
+                                                                   : prefix_check_path(item->name);
     json_t *table = obstacle == NULL ? tree->files : tree->refused;
     struct strbuf name = {};
     if (obstacle == NULL) {

@@ -7,21 +7,12 @@
 #ifndef TRILITH_HISTORY_READER_H
 #define TRILITH_HISTORY_READER_H
 
-#include "../common/cli.h"
+#include "../keys/position.h"
 #include "trilith/base/strbuf.h"
 #include "trilith/wire/tablet.h"
 
 /* A parsed position. It has one part for each tablet, or a single part for one key and in a cluster
  * without shards. */
-struct position {
-    uint32_t parts_count;
-    uint64_t revisions[TABLETS_COUNT];
-    char cluster[CLI_ID_BYTES]; /* the suffix that begins with @, or "" */
-};
-
-/* Replaces the content of out_text with the position, and returns that string. */
-const char *position_format(const struct position *position, struct strbuf *out_text);
-
 struct history_reader {
     struct cli *cli;
     struct bytes key; /* the key to read; its data is NULL for the range of the options */

@@ -2,6 +2,7 @@
 
 #include "prefix.h"
 
+#include <limits.h>
 #include <string.h>
 
 #include "../common/report.h"
@@ -23,6 +24,30 @@ bool prefix_is_marker(struct bytes name)
     const uint8_t *slash = name.count > 0 ? memrchr(name.data, '/', name.count) : NULL;
     if (slash != NULL) name = bytes_skip(name, (size_t)(slash + 1 - name.data));
     return bytes_equal(name, bytes_of(PREFIX_MARKER));
+}
+
+bool prefix_is_unfinished(const struct prefix_item *item)
+{
+    return prefix_is_marker(item->name) && bytes_equal(item->value, bytes_of(PREFIX_UNFINISHED));
+}
+
+const char *prefix_check_path(struct bytes name)
+{
+    if (name.count == 0 || name.data[name.count - 1] == '/') return "it ends with a slash";
+    if (memchr(name.data, '\0', name.count) != NULL) return "it contains a NUL byte";
+
+    size_t begin = 0, levels_count = 0;
+    for (size_t end = 0; end <= name.count; end++) {
+        if (end < name.count && name.data[end] != '/') continue;
+        struct bytes part = bytes_make(name.data + begin, end - begin);
+        if (part.count == 0) return "it has two slashes in a row";
+        if (part.count > NAME_MAX) return "a part of it is longer than 255 bytes";
+        if (bytes_equal(part, bytes_of(".")) || bytes_equal(part, bytes_of("..")))
+            return "a part of it is . or ..";
+        if (levels_count++ > PREFIX_LEVELS_MAX) return "it has more than 64 levels of folders";
+        begin = end + 1;
+    }
+    return NULL;
 }
 
 bool prefix_is_folder(const struct prefix_item *item)

@@ -1,8 +1,9 @@
 /* prefix.h - a prefix that holds configuration: its form, its marker, and one state of its keys.
  *
- * Role:       sync, versions rollback, mirror and exec treat a prefix as a directory. Each sync
- *             rewrites the prefix's marker key, so that two syncs conflict even if they change
- *             different keys. Markers are not part of the configuration, at any depth.
+ * Role:       sync, rollback, mirror and exec treat a prefix as a directory. While a sync in steps
+ *             has written only a part of a prefix's changes, that prefix contains a marker with the
+ *             value PREFIX_UNFINISHED. A marker with another value shows that an older version has
+ *             synced its folder. Markers are not part of the configuration, at any depth.
  * Thread:     one.
  */
 
@@ -11,7 +12,10 @@
 
 #include "../common/cursor.h"
 
-#define PREFIX_MARKER ".trilith-sync" /* the last part of a marker's key */
+#define PREFIX_EXECUTABLE_TYPE "application/x-executable" /* the content type of such a file */
+#define PREFIX_MARKER ".trilith-sync"                     /* the last part of a marker's key */
+#define PREFIX_UNFINISHED "unfinished"
+#define PREFIX_LEVELS_MAX 64u /* the most folders above a file */
 #define PREFIX_EMPTY_FORMAT \
     "%s has no keys, or only keys that expire; check the prefix, or pass --allow-empty"
 
@@ -31,6 +35,12 @@ bool prefix_check(const char *prefix);
 
 /* Returns whether a name is that of the prefix's marker, or of the marker of a longer prefix. */
 bool prefix_is_marker(struct bytes name);
+
+/* Returns whether the item is a marker that shows a half-written state. */
+bool prefix_is_unfinished(const struct prefix_item *item);
+
+/* Returns why a name is no plain relative path that a mirror can write, or NULL. */
+const char *prefix_check_path(struct bytes name);
 
 /* Returns whether the item only stands for a folder, as in Consul: its key ends with a slash, and
  * it has no value. */

@@ -54,9 +54,9 @@ static json_t *announce_point(const char *prefix, struct past_point point)
     return json_pack("{s:s}", "until", time.text);
 }
 
-int cli_versions_rollback(struct cli *cli)
+int cli_rollback(struct cli *cli)
 {
-    const char *prefix = cli->args[1];
+    const char *prefix = cli->args[cli->args_count - 1];
     if (!prefix_check(prefix)) return TRILITH_USAGE;
 
     const struct past_point point = past_point_of_options(cli->options);

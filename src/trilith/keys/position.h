@@ -1,0 +1,27 @@
+/* position.h - a position as numbers: one revision for the cluster, or one for each tablet.
+ *
+ * Thread:     pure.
+ */
+
+#ifndef TRILITH_POSITION_H
+#define TRILITH_POSITION_H
+
+#include "../common/cli.h"
+#include "trilith/base/strbuf.h"
+#include "trilith/wire/tablet.h"
+
+struct position {
+    uint32_t parts_count;
+    uint64_t revisions[TABLETS_COUNT];
+    char cluster[CLI_ID_BYTES]; /* the suffix that begins with @, or "" */
+};
+
+bool position_parse(const char *text, struct position *out_position);
+/* Replaces the content of out_text with the position, and returns that string. */
+const char *position_format(const struct position *position, struct strbuf *out_text);
+
+/* Returns the highest revision that the key can have in the position's state. That stays true after
+ * a restore, also into another kind of cluster, because a restore keeps the revisions. */
+uint64_t position_of_key(const struct position *position, struct bytes key);
+
+#endif

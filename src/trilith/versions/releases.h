@@ -1,0 +1,81 @@
+/* releases.h - the record of a prefix: the last complete states that syncs and rollbacks have written.
+ *
+ * Role:       A record is an ordinary key outside the prefix, with JSON as its value. The nodes
+ *             apply a token's rights to the prefix to that key too.
+ *
+ *                 .trilith/releases/PREFIX          the record
+ *                 .trilith/releases/PREFIX.writer   a random text of the last sync that has begun
+ *
+ *             A release is a position. Its state has each key's newest version up to there, and a
+ *             key has changed since if its revision is above that position.
+ * Thread:     one.
+ */
+
+#ifndef TRILITH_RELEASES_H
+#define TRILITH_RELEASES_H
+
+#include <jansson.h>
+
+#include "../keys/position.h"
+
+#define RELEASES_PREFIX ".trilith/releases/"
+#define RELEASES_WRITER ".writer"
+#define RELEASES_MAX 20u
+
+/* Its texts and its JSON are borrowed from the record. */
+struct release {
+    uint64_t number;  /* from 1 on */
+    uint64_t time_us; /* the cluster's time after the last write */
+    bool is_rollback;
+    const char *author, *message;
+    uint32_t changes_count;
+    const json_t *exclusions; /* an array with the patterns of --exclude, or NULL */
+    struct position base;     /* the state that the changes were made to */
+    struct position position;
+    uint64_t revision;  /* the revision at which the last step has written the writer's key */
+    const char *digest; /* the digest of the names and revisions of its keys */
+};
+
+struct release_record {
+    char *prefix;        /* owned */
+    json_t *root;        /* owned; the value of the key */
+    struct release *all; /* owned; the newest first */
+    uint32_t count;
+};
+
+/* All zeros is the empty list. */
+struct releases {
+    struct release_record *records; /* sorted by prefix */
+    uint32_t count;
+};
+
+/* Reads the records of the folders that contain `key`, as far as the token may read them. If the
+ * key ends with a slash, it also reads the records of that prefix and of all within it. It prints
+ * no error. The caller clears the list and the response in any case. */
+enum trilith_status releases_read(const struct cli *cli, struct bytes key,
+                                  struct releases *out_releases,
+                                  struct trilith_response *out_response);
+void releases_clear(struct releases *releases);
+
+/* Returns the record of exactly this prefix, or NULL. */
+const struct release_record *releases_find(const struct releases *releases, struct bytes prefix);
+/* Returns the record of the longest prefix that the key has, or NULL. */
+const struct release_record *releases_find_owner(const struct releases *releases, struct bytes key);
+
+/* Returns the release that has written this revision of a key, or NULL. */
+const struct release *releases_find_change(const struct releases *releases, struct bytes key,
+                                           uint64_t revision);
+/* Returns the newest release whose writes a reader at this position has seen, or NULL. */
+const struct release *release_at(const struct release_record *record,
+                                 const struct position *position);
+/* Returns the newest release that is no rollback, after `skipped_count` others of that kind. Returns
+ * NULL if there is none, or if the record is NULL. */
+const struct release *release_of_sync(const struct release_record *record, uint32_t skipped_count);
+
+/* Returns whether one of the patterns matches the name, or one of its folders. */
+bool release_excludes(const json_t *exclusions, struct bytes name);
+/* Returns the value of a record that has a further release, as a malloced string. The record is
+ * NULL for a prefix without one. */
+char *release_record_extend(const struct release_record *record, const struct release *release);
+
+#endif
