@@ -23,6 +23,8 @@
 #define GRANT_HEAD_BYTES 3u
 #define TIMES_BYTES 17u
 #define EARLIER_BYTES (TOKEN_DIGEST_BYTES + 8u)
+#define COVERED_PREFIX_BYTES_MAX (sizeof RELEASES_PREFIX + SHORT_KEY_BYTES_MAX)
+static_assert(sizeof HOSTS_PREFIX <= sizeof RELEASES_PREFIX);
 
 /* ---- names ---- */
 
@@ -476,6 +478,58 @@ static const struct grant *next_grant(struct grant_cursor *cursor)
     }
 }
 
+/* Returns whether the exclusive bound `end` is at most the end of the range of keys with the
+ * prefix. */
+static bool ends_within(struct bytes end, struct bytes prefix)
+{
+    while (prefix.count > 0 && prefix.data[prefix.count - 1] == UINT8_MAX) prefix.count--;
+    if (prefix.count == 0) return true;
+    uint8_t successor[COVERED_PREFIX_BYTES_MAX];
+    memcpy(successor, prefix.data, prefix.count);
+    successor[prefix.count - 1]++;
+    return end.count > 0 && bytes_compare(end, bytes_make(successor, prefix.count)) <= 0;
+}
+
+/* Returns whether all keys that have `prefix` and lie in [start, end) begin with `covered`. */
+static bool covers_range(struct bytes covered, struct bytes prefix, struct bytes start,
+                         struct bytes end)
+{
+    return bytes_have_prefix(prefix, covered) ||
+           (bytes_have_prefix(start, covered) && ends_within(end, covered));
+}
+
+struct bytes bookkeeping_prefix_of(struct bytes key)
+{
+    if (bytes_have_prefix(key, bytes_of(RELEASES_PREFIX))) return bytes_of(RELEASES_PREFIX);
+    if (bytes_have_prefix(key, bytes_of(HOSTS_PREFIX))) return bytes_of(HOSTS_PREFIX);
+    return bytes_make(NULL, 0);
+}
+
+/* Returns whether the range lies within the bookkeeping of one of the token's prefixes. Neither a
+ * single key nor the bookkeeping itself has any. The callers try the plain grants first, so an
+ * allowed request for ordinary keys never gets here. */
+static bool allows_bookkeeping(const struct token *token, enum right right, struct bytes prefix,
+                               struct bytes start, struct bytes end)
+{
+    struct bytes head = bookkeeping_prefix_of(prefix);
+    if (head.count == 0) head = bookkeeping_prefix_of(start);
+    if (head.count == 0) return false;
+
+    uint8_t covered[COVERED_PREFIX_BYTES_MAX];
+    memcpy(covered, head.data, head.count);
+    struct grant_cursor cursor = grants_of(token, right);
+    for (const struct grant *grant; (grant = next_grant(&cursor)) != NULL;) {
+        struct bytes granted = grant->prefix;
+        if (grant->is_single_key || bookkeeping_prefix_of(granted).count > 0) continue;
+        /* A grant for all keys has already allowed the request. */
+        TL_ASSERT(granted.count > 0 && granted.count <= SHORT_KEY_BYTES_MAX);
+        memcpy(covered + head.count, granted.data, granted.count);
+        if (covers_range(bytes_make(covered, head.count + granted.count), prefix, start, end))
+            return true;
+    }
+    return false;
+}
+
 bool token_allows_some_key(const struct token *token, enum right right)
 {
     struct grant_cursor cursor = grants_of(token, right);
@@ -500,7 +554,8 @@ bool token_allows_key(const struct token *token, enum right right, struct bytes 
         if (grant->is_single_key && key.count != grant->prefix.count) continue;
         if (bytes_have_prefix(key, grant->prefix)) return true;
     }
-    return false;
+    const struct bytes none = bytes_make(NULL, 0);
+    return allows_bookkeeping(token, right, key, none, none);
 }
 
 static bool has_same_role(const struct token *token, const struct role *role)
@@ -552,18 +607,6 @@ bool token_allows_txn(const struct token *token, const struct txn *txn)
     return token_allows_some_key(token, RIGHT_READ);
 }
 
-/* Returns whether the exclusive bound `end` is at most the end of the range of keys with the
- * prefix. */
-static bool ends_within(struct bytes end, struct bytes prefix)
-{
-    while (prefix.count > 0 && prefix.data[prefix.count - 1] == UINT8_MAX) prefix.count--;
-    if (prefix.count == 0) return true;
-    uint8_t successor[SHORT_KEY_BYTES_MAX];
-    memcpy(successor, prefix.data, prefix.count);
-    successor[prefix.count - 1]++;
-    return end.count > 0 && bytes_compare(end, bytes_make(successor, prefix.count)) <= 0;
-}
-
 bool token_allows_range(const struct token *token, enum right right, struct bytes prefix,
                         struct bytes start, struct bytes end)
 {
@@ -572,11 +615,9 @@ bool token_allows_range(const struct token *token, enum right right, struct byte
 
     struct grant_cursor cursor = grants_of(token, right);
     for (const struct grant *grant; (grant = next_grant(&cursor)) != NULL;) {
-        if (grant->is_single_key) continue;
-        if (bytes_have_prefix(prefix, grant->prefix)) return true;
-        if (bytes_have_prefix(start, grant->prefix) && ends_within(end, grant->prefix)) return true;
+        if (!grant->is_single_key && covers_range(grant->prefix, prefix, start, end)) return true;
     }
-    return false;
+    return allows_bookkeeping(token, right, prefix, start, end);
 }
 
 bool token_allows_all(const struct token *token, enum right right)

@@ -28,6 +28,11 @@
 #define ROLES_MAX 1000u
 #define BLOCKED_NAMES_MAX 10000u
 
+/* The bookkeeping of a prefix P consists of the keys that begin with one of these and then with P:
+ * the record of its releases, and the reports of its hosts. A right on P applies to them too. */
+#define RELEASES_PREFIX ".trilith/releases/"
+#define HOSTS_PREFIX ".trilith/hosts/"
+
 /* The kinds of rows that control access, in the order of their keys. A key is the prefix of its
  * kind and a name. */
 enum access_kind {
@@ -154,6 +159,9 @@ void grant_to_range(const struct grant *grant, uint8_t *buffer, struct bytes *ou
                     struct bytes *out_range_end);
 
 /* ---- rights, which include those of the resolved roles ---- */
+
+/* Returns RELEASES_PREFIX or HOSTS_PREFIX if the key begins with it, and otherwise no bytes. */
+struct bytes bookkeeping_prefix_of(struct bytes key);
 
 bool token_allows_key(const struct token *token, enum right right, struct bytes key);
 bool token_allows_some_key(const struct token *token, enum right right);

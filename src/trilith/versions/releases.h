@@ -17,8 +17,8 @@
 #include <jansson.h>
 
 #include "../keys/position.h"
+#include "trilith/wire/token.h"
 
-#define RELEASES_PREFIX ".trilith/releases/"
 #define RELEASES_WRITER ".writer"
 #define RELEASES_MAX 20u
 

@@ -295,3 +295,89 @@ Test(token, no_allowed_range_has_a_key_outside_the_prefix)
     cr_assert_not(token_allows_range(&token, RIGHT_READ, none, bytes_of("a/"), bytes_of("a00")));
     cr_assert_not(token_allows_range(&token, RIGHT_READ, none, bytes_of("a/"), none));
 }
+
+/* ---- the bookkeeping of a prefix ---- */
+
+static bool may_read(const struct token *token, const char *key)
+{
+    return token_allows_key(token, RIGHT_READ, bytes_of(key));
+}
+
+static bool may_scan(const struct token *token, const char *prefix, const char *start,
+                     const char *end)
+{
+    return token_allows_range(token, RIGHT_READ, bytes_of(prefix), bytes_of(start), bytes_of(end));
+}
+
+Test(token, a_right_on_a_prefix_applies_to_its_releases_and_hosts)
+{
+    const struct token reader = token_of(RIGHT_READ, bytes_of("a/")),
+                       writer = token_of(RIGHT_WRITE, bytes_of("a/"));
+    static const char *const covered[] = {".trilith/releases/a/", ".trilith/releases/a/b/",
+                                          ".trilith/hosts/a/", ".trilith/hosts/a/1"};
+    for (size_t i = 0; i < TL_COUNT_OF(covered); i++) {
+        cr_expect(may_read(&reader, covered[i]) && may_scan(&reader, covered[i], "", ""), "%zu", i);
+        cr_expect(token_allows_key(&writer, RIGHT_WRITE, bytes_of(covered[i])), "%zu", i);
+        cr_expect_not(token_allows_key(&reader, RIGHT_WRITE, bytes_of(covered[i])), "%zu", i);
+    }
+
+    static const char *const foreign[] = {
+        ".trilith/",        ".trilith/a/",          ".trilith/releases/",
+        ".trilith/hosts/a", ".trilith/releases/b/", ".trilith/other/a/",
+        ".trilith/hostsa/", "b/.trilith/hosts/a/",  ".trilith/hosts/.trilith/releases/a/"};
+    for (size_t i = 0; i < TL_COUNT_OF(foreign); i++) {
+        cr_expect_not(may_read(&writer, foreign[i]) || may_scan(&writer, foreign[i], "", ""), "%zu",
+                      i);
+    }
+}
+
+Test(token, a_range_must_lie_within_one_part_of_the_bookkeeping)
+{
+    const struct token token = token_of(RIGHT_READ, bytes_of("a/"));
+    cr_assert(may_scan(&token, "", ".trilith/hosts/a/", ".trilith/hosts/a0"));
+    cr_assert(may_scan(&token, ".trilith/", ".trilith/hosts/a/1", ".trilith/hosts/a/2"));
+    static const char *const ends[] = {"", ".trilith/hosts/a00", ".trilith/releases/a0", "a0"};
+    for (size_t i = 0; i < TL_COUNT_OF(ends); i++)
+        cr_expect_not(may_scan(&token, "", ".trilith/hosts/a/", ends[i]), "%zu", i);
+    cr_assert_not(may_scan(&token, "", ".trilith/hosts/a", ".trilith/hosts/a0"));
+
+    /* The end of the longest prefix carries into the slash before it. */
+    uint8_t start[sizeof RELEASES_PREFIX - 1 + SHORT_KEY_BYTES_MAX] = RELEASES_PREFIX;
+    uint8_t *last = start + strlen(RELEASES_PREFIX);
+    memset(last, UINT8_MAX, SHORT_KEY_BYTES_MAX);
+    const struct token longest = token_of(RIGHT_READ, bytes_make(last, SHORT_KEY_BYTES_MAX));
+    const struct bytes from = bytes_make(start, sizeof start), none = bytes_of("");
+    cr_assert(token_allows_range(&longest, RIGHT_READ, none, from, bytes_of(".trilith/releases0")));
+    cr_assert_not(token_allows_range(&longest, RIGHT_READ, none, from, bytes_of(".trilith/s")));
+    cr_assert_not(token_allows_range(&longest, RIGHT_READ, none, from, none));
+}
+
+Test(token, a_right_on_the_reports_gives_no_other)
+{
+    const struct token token = token_of(RIGHT_WRITE, bytes_of(".trilith/hosts/a/"));
+    cr_assert(token_allows_key(&token, RIGHT_WRITE, bytes_of(".trilith/hosts/a/1")));
+    static const char *const foreign[] = {"a/", ".trilith/releases/a/",
+                                          ".trilith/releases/.trilith/hosts/a/",
+                                          ".trilith/hosts/.trilith/hosts/a/"};
+    for (size_t i = 0; i < TL_COUNT_OF(foreign); i++)
+        cr_expect_not(may_read(&token, foreign[i]) || may_scan(&token, foreign[i], "", ""), "%zu",
+                      i);
+
+    /* A writer of the prefix gains nothing by that right, so it keeps its partners. */
+    struct token writer = token_of(RIGHT_WRITE, bytes_of("a/")), both = writer;
+    both.grants[both.grants_count++] = token.grants[0];
+    cr_assert(token_writes_equal(&writer, &both));
+    cr_assert_not(token_writes_equal(&writer, &token));
+}
+
+Test(token, a_role_covers_the_bookkeeping_of_its_prefixes_but_not_of_its_keys)
+{
+    const struct role role = {
+        .grants_count = 2,
+        .grants = {{RIGHT_READ, bytes_of("key/"), true}, {RIGHT_READ, bytes_of("prefix/"), false}}};
+    struct token token = {};
+    cr_assert(token_add_role(&token, bytes_of("r"), &role));
+    cr_assert(may_read(&token, ".trilith/releases/prefix/"));
+    cr_assert_not(may_read(&token, ".trilith/releases/key/"));
+    cr_assert_not(may_scan(&token, ".trilith/hosts/key/", "", ""));
+}
