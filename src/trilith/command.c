@@ -587,6 +587,10 @@ static const char *check_release(const struct verb *verb, const struct cli *cli)
     const struct cli_options *options = cli->options;
     if (options->is_dry_run && options->config.awaits_hosts)
         return "--dry-run and --wait exclude each other";
+    const char *message = options->message;
+    if (message != NULL && (strlen(message) > 200 || strchr(message, '\n') != NULL ||
+                            !utf8_is_valid(bytes_of(message))))
+        return "--message takes one line of at most 200 bytes in UTF-8";
     if (verb->run == cli_rollback) {
         int points_count = (options->archive.until_ms != 0) +
                            (options->archive.until_revision != 0) + (options->config.release != 0);
@@ -631,6 +635,9 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     if (verb->run == cli_history && !has_key && !cli_has_range(cli)) {
         return "a key or a range is missing";
     }
+
+    if (verb->run == cli_history && !has_key && options->config.shows_values)
+        return "--diff needs a key";
 
     if (verb->run == cli_can_stop && (cli->args_count > 1) == (options->members.zone != NULL)) {
         return options->members.zone != NULL ? "ADDRESS and --zone exclude each other"

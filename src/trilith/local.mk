@@ -77,10 +77,14 @@ libcli_a_SOURCES += src/trilith/versions/changes.c src/trilith/versions/indexes.
     src/trilith/versions/past_state.c src/trilith/versions/past_state.h src/trilith/versions/purge.c \
     src/trilith/versions/releases.c src/trilith/versions/releases.h \
     src/trilith/versions/revert.c src/trilith/versions/rules.c src/trilith/versions/rules.h
-libcli_a_SOURCES += src/trilith/sync/entries.c src/trilith/sync/entries.h src/trilith/sync/plan.c \
+libcli_a_SOURCES += src/trilith/versions/difference.c src/trilith/versions/difference.h
+libcli_a_SOURCES += src/trilith/sync/entries.c src/trilith/sync/entries.h src/trilith/sync/git.c \
+    src/trilith/sync/git.h src/trilith/sync/guards.c src/trilith/sync/guards.h src/trilith/sync/plan.c \
     src/trilith/sync/plan.h src/trilith/sync/preview.c src/trilith/sync/preview.h \
-    src/trilith/sync/read_directory.c src/trilith/sync/read_file.c src/trilith/sync/rollback.c \
-    src/trilith/sync/steps.c src/trilith/sync/steps.h src/trilith/sync/sync.c src/trilith/sync/sync.h
+    src/trilith/sync/publish.c src/trilith/sync/publish.h src/trilith/sync/read_directory.c \
+    src/trilith/sync/read_file.c src/trilith/sync/read_prefix.c src/trilith/sync/rollback.c \
+    src/trilith/sync/scope.c src/trilith/sync/scope.h src/trilith/sync/steps.c src/trilith/sync/steps.h \
+    src/trilith/sync/sync.c src/trilith/sync/sync.h
 libcli_a_SOURCES += src/trilith/keys/du.c src/trilith/keys/position.c src/trilith/keys/position.h \
     src/trilith/keys/prefix.c src/trilith/keys/prefix.h
 libcli_a_SOURCES += src/trilith/deliver/exec.c src/trilith/deliver/generation.c \

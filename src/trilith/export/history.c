@@ -156,8 +156,14 @@ static int list_versions(struct cli *cli, struct bytes key)
 {
     struct key_history lasting;
     int code = key_history_read(cli, key, &lasting);
+    bool shows_differences = cli->options->config.shows_values && cli->format != CLI_FORMAT_JSON;
     if (code == TRILITH_OK && lasting.index != NULL) {
-        code = list_lasting(cli, key, &lasting);
+        code = shows_differences ? key_history_print_differences(&lasting)
+                                 : list_lasting(cli, key, &lasting);
+    } else if (code == TRILITH_OK && shows_differences) {
+        code =
+            report_exit(TRILITH_NOT_FOUND, "the key has no lasting versions, which --diff needs");
+        key_history_suggest_rule(cli, key);
     } else if (code == TRILITH_OK) {
         code = list_recent(cli, key);
         if (code == TRILITH_OK ||

@@ -3,7 +3,9 @@
 #include "entries.h"
 
 #include "../common/report.h"
+#include "../keys/prefix.h"
 #include "../versions/indexes.h"
+#include "../versions/releases.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/codec.h"
 #include "trilith/wire/row.h"
@@ -39,6 +41,57 @@ bool sync_entries_sort(struct sync_entries *entries)
     return true;
 }
 
+/* Returns the first entry whose key is not below this one, or NULL. */
+static const struct sync_entry *find_from(const struct sync_entries *entries, struct bytes key)
+{
+    uint32_t low = 0, high = entries->count;
+    while (low < high) {
+        uint32_t middle = low + (high - low) / 2;
+        if (bytes_compare(buf_bytes(entries->all[middle].key), key) < 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low < entries->count ? &entries->all[low] : NULL;
+}
+
+bool sync_entries_have_prefix(const struct sync_entries *entries, struct bytes prefix)
+{
+    const struct sync_entry *entry = find_from(entries, prefix);
+    return entry != NULL && bytes_have_prefix(buf_bytes(entry->key), prefix);
+}
+
+/* Returns why a mirror cannot write an entry, or NULL. */
+static const char *find_obstacle(const struct sync_entries *entries, const struct sync_entry *entry)
+{
+    const struct prefix_item item = {
+        .name = bytes_skip(buf_bytes(entry->key), strlen(entries->prefix)),
+        .value = entry->value != NULL ? buf_bytes(entry->value) : bytes_of("")};
+    if (entry->is_skipped || prefix_is_folder(&item) ||
+        release_excludes(entries->exclusions, item.name))
+        return NULL;
+    const char *obstacle = prefix_check_path(item.name);
+    if (obstacle != NULL) return obstacle;
+
+    struct buf *folder = sync_key_of(buf_bytes(entry->key), bytes_of("/"));
+    bool is_folder = sync_entries_have_prefix(entries, buf_bytes(folder));
+    buf_release(folder);
+    return is_folder ? "it is also the folder of other keys" : NULL;
+}
+
+bool sync_entries_check_paths(const struct sync_entries *entries)
+{
+    for (uint32_t i = 0; i < entries->count; i++) {
+        const char *obstacle = find_obstacle(entries, &entries->all[i]);
+        if (obstacle == NULL) continue;
+        return report_error(
+            "no mirror could write the key %s as a file, because %s; rename it, or add --any-names",
+            key_text_of(buf_bytes(entries->all[i].key)).text, obstacle);
+    }
+    return true;
+}
+
 void sync_entries_clear(struct sync_entries *entries)
 {
     for (uint32_t i = 0; i < entries->count; i++) {
@@ -48,6 +101,9 @@ void sync_entries_clear(struct sync_entries *entries)
     }
     free(TL_TAKE(&entries->all));
     entries->count = 0;
+    json_decref(TL_TAKE(&entries->ignored));
+    strbuf_clear(&entries->author);
+    strbuf_clear(&entries->message);
 }
 
 struct buf *sync_key_of(struct bytes prefix, struct bytes name)

@@ -21,8 +21,28 @@ struct merge {
     size_t changed_bytes; /* the size of the keys and the new values of the changes */
     uint32_t expiring_count;
     struct strbuf expiring_names; /* a line for each of the first keys with a TTL or a lease */
-    int load_code;                /* the exit code of the last load */
+    bool contests;
+    bool has_new_owner; /* true if the marker of an inner prefix has changed the scope */
+    int load_code;      /* the exit code of the last load */
 };
+
+struct hash128 sync_hash_value(struct bytes value, const char *content_type)
+{
+    const char *type =
+        content_type != NULL && content_type[0] != '\0' ? content_type : SYNC_NO_TYPE;
+    const struct bytes parts[] = {bytes_make(type, strlen(type) + 1), value};
+    return hash_parts(parts, TL_COUNT_OF(parts));
+}
+
+/* Returns the position of a read that has ended. A tablet without any write has none. */
+static struct position position_of_read(const struct cursor *cursor)
+{
+    struct position position;
+    return position_parse(cursor->position, &position) ? position
+                                                       : (struct position){.parts_count = 1};
+}
+
+/* ---- comparing ---- */
 
 /* Checks a content type as the nodes do, so that a dry run finds the fault too. */
 static bool check_content_type(const struct sync_change *change)
@@ -50,6 +70,7 @@ static bool merge_add_change(struct merge *merge, struct sync_change change,
         change.old_value = plan->cli->options->config.shows_values ? buf_copy(old->value) : NULL;
         change.old_bytes = old->value.count;
         change.old_revision = old->revision;
+        change.old_hash = sync_hash_value(old->value, old->content_type);
     }
     plan->changes = array_grow(plan->changes, plan->changes_count, sizeof *plan->changes);
     plan->changes[plan->changes_count++] = change;
@@ -65,7 +86,7 @@ static bool merge_add_change(struct merge *merge, struct sync_change change,
 static bool merge_compare(struct merge *merge, struct sync_entry *entry,
                           const struct prefix_item *old)
 {
-    if (entry->is_skipped) {
+    if (entry->is_skipped || !sync_scope_has(merge->plan->scope, buf_bytes(entry->key))) {
         merge->plan->skipped_count++;
         return true;
     }
@@ -79,17 +100,20 @@ static bool merge_compare(struct merge *merge, struct sync_entry *entry,
 
     const char *old_type =
         old != NULL && old->content_type != NULL ? old->content_type : SYNC_NO_TYPE;
-    const char *type = entry->content_type != NULL ? entry->content_type : old_type;
+    bool loses_mode = merge->entries->has_modes && strcmp(old_type, PREFIX_EXECUTABLE_TYPE) == 0;
+    const char *type = entry->content_type != NULL ? entry->content_type
+                       : loses_mode                ? SYNC_NO_TYPE
+                                                   : old_type;
     bool has_new_type = old != NULL && strcmp(type, old_type) != 0;
     if (old != NULL && !has_new_type && bytes_equal(old->value, buf_bytes(entry->value))) {
-        buf_release(TL_TAKE(&entry->value));
+        if (merge->entries->load != NULL) buf_release(TL_TAKE(&entry->value));
         merge->plan->unchanged_count++;
         return true;
     }
 
     const struct sync_change change = {.action = old != NULL ? SYNC_CHANGE : SYNC_ADD,
                                        .key = buf_acquire(entry->key),
-                                       .value = TL_TAKE(&entry->value),
+                                       .value = buf_acquire(entry->value),
                                        .content_type =
                                            strcmp(type, SYNC_NO_TYPE) != 0 ? xstrdup(type) : NULL,
                                        .has_new_type = has_new_type};
@@ -116,36 +140,59 @@ static bool merge_key(struct merge *merge, struct buf *key, const struct prefix_
         if (order < 0 && !merge_compare(merge, entry, NULL)) return false;
     }
 
+    if (!sync_scope_has(merge->plan->scope, buf_bytes(key))) {
+        merge->plan->skipped_count++;
+        return true;
+    }
     if (item->is_expiring) {
         merge_skip_expiring(merge, buf_bytes(key));
         return true;
     }
+    release_digest_add(&merge->plan->digest, item->name, item->revision);
     if (match != NULL) return merge_compare(merge, match, item);
     const struct sync_change deletion = {.action = SYNC_DELETE, .key = buf_acquire(key)};
     return merge_add_change(merge, deletion, item);
 }
 
-static void digest_item(struct hash128 *digest, const struct prefix_item *item)
-{
-    const struct bytes parts[] = {bytes_make(&item->revision, sizeof item->revision), item->name};
-    if (!item->is_expiring && !prefix_is_marker(item->name))
-        digest_add(digest, hash_parts(parts, TL_COUNT_OF(parts)));
-}
-
-static bool merge_item(struct merge *merge, const struct prefix_item *item)
+static void merge_marker(struct merge *merge, struct buf *key, const struct prefix_item *item)
 {
     struct sync_plan *plan = merge->plan;
-    struct buf *key = sync_key_of(bytes_of(plan->prefix), item->name);
-    if (prefix_is_marker(item->name)) {
-        plan->markers = array_grow(plan->markers, plan->markers_count, sizeof *plan->markers);
-        plan->markers[plan->markers_count++] = (struct sync_marker){key, item->revision};
-        return true;
+    const bool is_unfinished = prefix_is_unfinished(item);
+    if (!is_unfinished && item->name.count > strlen(PREFIX_MARKER)) {
+        const struct bytes inner = bytes_make(key->data, key->count - strlen(PREFIX_MARKER));
+        merge->has_new_owner |=
+            sync_scope_add_owner(plan->scope, inner, merge->contests ? merge->entries : NULL);
+    } else if (!sync_scope_is_foreign(plan->scope, buf_bytes(key))) {
+        plan->is_unfinished |= is_unfinished;
+        plan->has_older_marker |= !is_unfinished;
+        plan->markers = array_grow(plan->markers, plan->markers_count, sizeof(struct buf *));
+        plan->markers[plan->markers_count++] = buf_acquire(key);
     }
+}
 
-    digest_item(&plan->digest, item);
-    bool is_ok = merge_key(merge, key, item);
-    buf_release(key);
-    return is_ok;
+/* Compares all keys and entries, and returns an exit code. */
+static int merge_all(struct merge *merge)
+{
+    struct sync_plan *plan = merge->plan;
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor =
+        prefix_open(plan->cli, plan->prefix, NULL);
+    bool is_ok = true;
+    for (struct prefix_item item; is_ok && prefix_next(&cursor, &item);) {
+        struct buf *key = sync_key_of(bytes_of(plan->prefix), item.name);
+        if (prefix_is_marker(item.name)) {
+            merge_marker(merge, key, &item);
+        } else {
+            is_ok = merge_key(merge, key, &item);
+        }
+        buf_release(key);
+    }
+    if (cursor.status != TRILITH_OK) return prefix_report(&cursor);
+    plan->position = position_of_read(&cursor);
+
+    while (is_ok && merge->next < merge->entries->count)
+        is_ok = merge_compare(merge, &merge->entries->all[merge->next++], NULL);
+    if (merge->load_code != TRILITH_OK) return merge->load_code;
+    return is_ok ? TRILITH_OK : TRILITH_ERROR;
 }
 
 /* Names the keys with a TTL or a lease. Returns false unless the user lets the sync skip them. */
@@ -167,23 +214,26 @@ static bool merge_check_expiring(struct merge *merge)
     return true;
 }
 
-int sync_plan_make(const struct cli *cli, struct sync_entries *entries, struct sync_plan *out_plan)
+int sync_plan_make(const struct cli *cli, struct sync_scope *scope, struct sync_entries *entries,
+                   bool contests, struct sync_plan *out_plan)
 {
-    *out_plan = (struct sync_plan){.cli = cli, .prefix = entries->prefix};
-    out_plan->marker = sync_key_of(bytes_of(entries->prefix), bytes_of(PREFIX_MARKER));
-    struct merge merge = {.plan = out_plan, .entries = entries};
-    [[gnu::cleanup(cursor_close)]] struct cursor cursor = prefix_open(cli, entries->prefix, NULL);
-    bool is_ok = true;
-    for (struct prefix_item item; is_ok && prefix_next(&cursor, &item);)
-        is_ok = merge_item(&merge, &item);
-    int code = is_ok ? prefix_report(&cursor) : TRILITH_ERROR;
-
-    while (code == TRILITH_OK && merge.next < entries->count) {
-        if (!merge_compare(&merge, &entries->all[merge.next++], NULL)) code = TRILITH_ERROR;
+    for (uint32_t i = 0; contests && i < scope->releases.count; i++) {
+        const char *inner = scope->releases.records[i].prefix;
+        if (strcmp(inner, scope->prefix) != 0)
+            (void)sync_scope_add_owner(scope, bytes_of(inner), entries);
     }
-    if (code == TRILITH_OK && !merge_check_expiring(&merge)) code = TRILITH_ERROR;
-    strbuf_clear(&merge.expiring_names);
-    return merge.load_code != TRILITH_OK ? merge.load_code : code;
+
+    /* A marker is found only after some keys of its folder, so the comparison then begins again. */
+    for (;;) {
+        *out_plan = (struct sync_plan){.cli = cli, .prefix = scope->prefix, .scope = scope};
+        struct merge merge = {.plan = out_plan, .entries = entries, .contests = contests};
+        int code = merge_all(&merge);
+        bool is_last = code != TRILITH_OK || !merge.has_new_owner;
+        if (is_last && code == TRILITH_OK && !merge_check_expiring(&merge)) code = TRILITH_ERROR;
+        strbuf_clear(&merge.expiring_names);
+        if (is_last) return code;
+        sync_plan_clear(out_plan);
+    }
 }
 
 void sync_plan_clear(struct sync_plan *plan)
@@ -194,33 +244,66 @@ void sync_plan_clear(struct sync_plan *plan)
         buf_release(plan->changes[i].old_value);
         free(plan->changes[i].content_type);
     }
-    for (uint32_t i = 0; i < plan->markers_count; i++) buf_release(plan->markers[i].key);
-    buf_release(plan->marker);
+    for (uint32_t i = 0; i < plan->markers_count; i++) buf_release(plan->markers[i]);
     free(plan->changes);
     free(plan->markers);
     *plan = (struct sync_plan){};
 }
 
-int sync_plan_verify(const struct sync_plan *plan)
-{
-    struct hash128 digest = {};
-    [[gnu::cleanup(cursor_close)]] struct cursor cursor =
-        prefix_open(plan->cli, plan->prefix, NULL);
-    for (struct prefix_item item; prefix_next(&cursor, &item);) digest_item(&digest, &item);
-    if (cursor.status != TRILITH_OK) return prefix_report(&cursor);
-    return hash_equal(digest, plan->digest) ? TRILITH_OK : TRILITH_CONDITION_FAILED;
-}
+/* ---- verifying ---- */
 
-static int marker_compare(const void *key, const void *marker)
+static int change_compare(const void *key, const void *change)
 {
     return bytes_compare(*(const struct bytes *)key,
-                         buf_bytes(((const struct sync_marker *)marker)->key));
+                         buf_bytes(((const struct sync_change *)change)->key));
 }
 
-uint64_t sync_plan_find_marker(const struct sync_plan *plan, struct bytes key)
+const struct sync_change *sync_plan_find(const struct sync_plan *plan, struct bytes key)
 {
-    if (plan->markers_count == 0) return 0;
-    const struct sync_marker *marker =
-        bsearch(&key, plan->markers, plan->markers_count, sizeof *marker, marker_compare);
-    return marker != NULL ? marker->revision : 0;
+    if (plan->changes_count == 0) return NULL;
+    return bsearch(&key, plan->changes, plan->changes_count, sizeof *plan->changes, change_compare);
+}
+
+static bool has_result(const struct sync_change *change, const struct prefix_item *item)
+{
+    return change->value != NULL &&
+           hash_equal(sync_hash_value(buf_bytes(change->value), change->content_type),
+                      sync_hash_value(item->value, item->content_type));
+}
+
+int sync_plan_verify(const struct sync_plan *plan, bool is_written, struct sync_state *out_state)
+{
+    /* This is the digest of the present keys with the changes undone. */
+    struct hash128 before = {};
+    uint32_t missing_count = 0;
+    for (uint32_t i = 0; is_written && i < plan->changes_count; i++) {
+        const struct sync_change *change = &plan->changes[i];
+        const struct bytes name = bytes_skip(buf_bytes(change->key), strlen(plan->prefix));
+        if (change->action != SYNC_ADD) release_digest_add(&before, name, change->old_revision);
+        missing_count += change->action != SYNC_DELETE;
+    }
+
+    *out_state = (struct sync_state){};
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor =
+        prefix_open(plan->cli, plan->prefix, NULL);
+    cursor.retries_first = true;
+    for (struct prefix_item item; prefix_next(&cursor, &item);) {
+        /* The name points into the whole key. */
+        const struct bytes key = bytes_make(item.name.data - strlen(plan->prefix),
+                                            strlen(plan->prefix) + item.name.count);
+        if (item.is_expiring || prefix_is_marker(item.name) || !sync_scope_has(plan->scope, key))
+            continue;
+
+        release_digest_add(&out_state->digest, item.name, item.revision);
+        const struct sync_change *change = is_written ? sync_plan_find(plan, key) : NULL;
+        if (change != NULL && has_result(change, &item)) {
+            missing_count--;
+        } else {
+            release_digest_add(&before, item.name, item.revision);
+        }
+    }
+    if (cursor.status != TRILITH_OK) return prefix_report(&cursor);
+    out_state->position = position_of_read(&cursor);
+    return missing_count == 0 && hash_equal(before, plan->digest) ? TRILITH_OK
+                                                                  : TRILITH_CONDITION_FAILED;
 }

@@ -1,4 +1,4 @@
-/* rollback.c - the verb `versions rollback`: a sync whose source is the prefix's own past. */
+/* rollback.c - the verb `rollback`: a sync whose source is the prefix's own past. */
 
 #include <inttypes.h>
 #include <jansson.h>
@@ -18,6 +18,7 @@ static int load_version(const struct sync_entries *entries, struct sync_entry *e
     int code = past_state_read_value(entries->context, &key, &response);
     if (code == TRILITH_OK) {
         const char *type = response.content_type;
+        free(entry->content_type);
         entry->value = buf_copy(bytes_make(response.body, response.body_bytes));
         entry->content_type = xstrdup(type[0] != '\0' ? type : SYNC_NO_TYPE);
     }
@@ -39,43 +40,123 @@ static int add_entries(struct sync_entries *entries, const struct past_state *st
     return TRILITH_OK;
 }
 
-/* Prints the point, which the user may have given as a relative or local time. Returns a new JSON
- * object that names the point. */
-static json_t *announce_point(const char *prefix, struct past_point point)
+/* Drops the keys that the rollback leaves alone, so that it does not matter if their past is lost. */
+static void drop_other_keys(struct past_state *state, const struct sync_scope *scope)
 {
-    const struct key_text name = key_text_of(bytes_of(prefix));
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < state->keys_count; i++) {
+        const struct past_key key = state->keys[i];
+        if (sync_scope_has(scope, bytes_make(key.key, key.key_bytes))) {
+            state->keys[count++] = key;
+        } else {
+            free(key.key);
+        }
+    }
+    state->keys_count = count;
+}
+
+/* ---- the target ---- */
+
+/* Returns the release of --to, or else the sync before the last sync, so that a repeated rollback
+ * changes nothing. Returns NULL after it has printed an error. */
+static const struct release *find_release(const struct cli *cli, const struct sync_scope *scope)
+{
+    const struct release_record *record = sync_scope_record(scope);
+    const uint64_t number = cli->options->config.release;
+    const struct release *release = number == 0 ? release_of_sync(record, 1) : NULL;
+    for (uint32_t i = 0; record != NULL && i < record->count; i++) {
+        if (record->all[i].number == number) release = &record->all[i];
+    }
+    if (release != NULL) return release;
+
+    if (record == NULL) {
+        (void)report_error("%s has no releases; --until rolls back to a time", scope->prefix);
+    } else {
+        (void)report_error("%s has %s among its releases %" PRIu64 " to %" PRIu64
+                           "; name one of these with --to, or a time with --until",
+                           scope->prefix, number == 0 ? "no earlier sync" : "no such number",
+                           record->all[record->count - 1].number, record->all->number);
+    }
+    return NULL;
+}
+
+/* Leaves alone what a release has left alone. */
+static void add_exclusions(struct sync_scope *scope, const struct release *release)
+{
+    for (size_t i = 0; release != NULL && i < json_array_size(release->exclusions); i++) {
+        json_t *pattern = json_array_get(release->exclusions, i);
+        bool is_known = false;
+        for (size_t k = 0; k < json_array_size(scope->exclusions); k++)
+            is_known |= json_equal(pattern, json_array_get(scope->exclusions, k)) != 0;
+        if (!is_known) (void)json_array_append(scope->exclusions, pattern);
+    }
+}
+
+/* Describes the point, which the user may have given as a relative or local time. Returns a new JSON
+ * object that names the point. */
+static json_t *describe_point(struct past_point point, const struct release *release,
+                              struct strbuf *out_text)
+{
+    if (release != NULL) {
+        strbuf_printf(out_text, "release %" PRIu64, release->number);
+        if (release->message[0] != '\0') strbuf_printf(out_text, " (%s)", release->message);
+        return json_pack("{s:I}", "to", (json_int_t)release->number);
+    }
     if (point.revision != 0) {
-        report_line("Comparing %s with its state at revision %" PRIu64 ".", name.text,
-                    point.revision);
+        strbuf_printf(out_text, "its state at revision %" PRIu64, point.revision);
         return json_pack("{s:I}", "until_revision", (json_int_t)point.revision);
     }
     const struct time_text time = version_time_text(point.time_us);
-    report_line("Comparing %s with its state at %s.", name.text, time.text);
+    strbuf_printf(out_text, "its state at %s", time.text);
     return json_pack("{s:s}", "until", time.text);
+}
+
+/* ---- the verb ---- */
+
+static int make_plan(const struct cli *cli, struct sync_scope *scope, struct past_point point,
+                     struct sync_plan *plan)
+{
+    const struct trilith_range range = {.prefix = scope->prefix,
+                                        .prefix_bytes = strlen(scope->prefix)};
+    [[gnu::cleanup(past_state_clear)]] struct past_state state;
+    [[gnu::cleanup(sync_entries_clear)]] struct sync_entries entries = {
+        .prefix = scope->prefix, .load = load_version, .context = &state};
+    int code = past_state_read(cli, &range, point, &state);
+    drop_other_keys(&state, scope);
+    if (code == TRILITH_OK) code = past_state_check(&state);
+    if (code == TRILITH_OK) code = add_entries(&entries, &state);
+    if (code == TRILITH_OK && !sync_check_entries(cli, &entries, "that state"))
+        code = TRILITH_ERROR;
+    if (code == TRILITH_OK) code = sync_plan_make(cli, scope, &entries, false, plan);
+    return code == TRILITH_OK ? past_state_confirm(&state) : code;
 }
 
 int cli_rollback(struct cli *cli)
 {
     const char *prefix = cli->args[cli->args_count - 1];
-    if (!prefix_check(prefix)) return TRILITH_USAGE;
+    if (!sync_check_prefix(prefix)) return TRILITH_USAGE;
+    [[gnu::cleanup(sync_scope_clear)]] struct sync_scope scope = sync_scope_make(cli, prefix);
+    int code = sync_scope_read(&scope, cli);
+    if (code != TRILITH_OK) return code;
 
-    const struct past_point point = past_point_of_options(cli->options);
-    json_t *result = announce_point(prefix, point);
+    const struct release *release = NULL;
+    struct past_point point = past_point_of_options(cli->options);
+    if (cli->options->archive.until_ms == 0 && point.revision == 0) {
+        release = find_release(cli, &scope);
+        if (release == NULL) return TRILITH_NOT_FOUND;
+        point = (struct past_point){.time_us = release->time_us, .position = &release->position};
+    }
+    add_exclusions(&scope, release);
+    add_exclusions(&scope, release_of_sync(sync_scope_record(&scope), 0));
 
-    const struct trilith_range range = {.prefix = prefix, .prefix_bytes = strlen(prefix)};
-    struct past_state state;
-    struct sync_entries entries = {.prefix = prefix, .load = load_version, .context = &state};
-    struct sync_plan plan = {};
-    int code = past_state_read(cli, &range, point, &state);
-    if (code == TRILITH_OK) code = past_state_check(&state);
-    if (code == TRILITH_OK) code = add_entries(&entries, &state);
-    if (code == TRILITH_OK) code = sync_compare(cli, &entries, "that state", &plan);
-    if (code == TRILITH_OK) code = past_state_confirm(&state);
-    sync_entries_clear(&entries);
-    past_state_clear(&state);
+    [[gnu::cleanup(strbuf_clear)]] struct strbuf target = {}, message = {};
+    [[gnu::cleanup(json_decrefp)]] json_t *result = describe_point(point, release, &target);
+    report_line("Comparing %s with %s.", key_text_of(bytes_of(prefix)).text,
+                (const char *)target.data);
+    strbuf_printf(&message, "Back to %s", (const char *)target.data);
 
-    if (code == TRILITH_OK) code = sync_apply(&plan, result);
-    json_decref(result);
-    sync_plan_clear(&plan);
-    return code;
+    [[gnu::cleanup(sync_plan_clear)]] struct sync_plan plan = {};
+    code = make_plan(cli, &scope, point, &plan);
+    const struct sync_origin origin = {.is_rollback = true, .message = strbuf_bytes(&message)};
+    return code == TRILITH_OK ? sync_apply(&plan, &origin, NULL, result) : code;
 }

@@ -1,10 +1,13 @@
 /* steps.c - see steps.h.
  *
  * Syncs of nested prefixes, such as cfg/ and cfg/web/, must conflict too, although the token of the
- * inner sync may have no right to the outer marker. So the outer sync does the work: it compares
- * the marker of each folder in which it changes a key, and rewrites that marker if it exists. The
- * first sync of an inner prefix has no marker yet that could be rewritten. It creates the marker,
- * and then checks that no outer sync has come first.
+ * inner sync may have no right to the outer writer's key. So the outer sync does the work: it compares
+ * that key of each folder in which it changes a key, and rewrites it if it exists. The first sync of
+ * an inner prefix has no such key yet that could be rewritten. It creates the key, and then checks
+ * that no outer sync has come first.
+ *
+ * The marker of a step lies in the deepest folder that has both its last change and the next one.
+ * The changes are sorted, so exactly the half-written prefixes contain the marker.
  */
 
 #include "steps.h"
@@ -24,15 +27,19 @@
 /* An upper bound on what the nodes add to a transaction. */
 #define OVERHEAD_BYTES 20u
 #define HTTP_TOO_LARGE 413
+/* The capacity that is kept free to delete one marker and to write another. */
+#define MARKER_OPS_COUNT 2u
+#define MARKER_OPS_BYTES (MARKER_OPS_COUNT * (KEY_BYTES_MAX + 64u))
 
 struct writer {
     const struct sync_plan *plan;
-    char nonce[HASH_TEXT_BYTES]; /* the value that this run writes into markers */
-    bool has_marked;             /* true once the prefix's own marker has that value */
+    char nonce[HASH_TEXT_BYTES]; /* the value that this run writes into writer's keys */
+    bool has_marked;             /* true once the prefix's own key has that value */
+    bool is_divided;             /* true if the changes need several steps */
     bool is_trial;               /* true while each step gets a condition that cannot hold */
 };
 
-/* A transaction. It has no more operations than conditions. */
+/* A transaction. Apart from the markers, it has no more operations than conditions. */
 struct step {
     const struct writer *writer;
     uint32_t first, end; /* the indexes of the step's changes, without `end` */
@@ -56,7 +63,29 @@ static void step_put(struct step *step, struct bytes key, struct bytes value, co
     client_txn_add_op(&step->txn, CLIENT_TXN_THEN, &put);
 }
 
-/* Compares and rewrites a marker. A response may lack the new revisions, so a marker that an
+static void step_delete(struct step *step, struct bytes key)
+{
+    const struct trilith_op deletion = {TRILITH_OP_DELETE, key.data, .key_bytes = key.count};
+    client_txn_add_op(&step->txn, CLIENT_TXN_THEN, &deletion);
+}
+
+struct buf *sync_writer_key(struct bytes prefix)
+{
+    struct buf *record = sync_key_of(bytes_of(RELEASES_PREFIX), prefix);
+    struct buf *key = sync_key_of(buf_bytes(record), bytes_of(RELEASES_WRITER));
+    buf_release(record);
+    return key;
+}
+
+/* Returns the revision that the writer's key of a prefix had before the plan, or 0. */
+static uint64_t find_writer(const struct sync_plan *plan, struct bytes prefix)
+{
+    const json_t *writers = plan->scope->releases.writers;
+    return (uint64_t)json_integer_value(
+        json_object_getn(writers, (const char *)prefix.data, prefix.count));
+}
+
+/* Compares and rewrites a writer's key. A response may lack the new revisions, so a key that an
  * earlier step has written is recognized by its value. That comparison is always counted, so that
  * the division into steps does not change while they are written. */
 static void step_mark(struct step *step, struct bytes key, uint64_t revision, bool is_ours)
@@ -73,13 +102,13 @@ static void step_mark(struct step *step, struct bytes key, uint64_t revision, bo
     step_put(step, key, nonce, NULL);
 }
 
-/* Adds the present or the absent markers of the folders between the prefix and a change. The
+/* Adds the present or the absent writer's keys of the folders between the prefix and a change. The
  * changes are sorted, so the previous change tells which folders have been handled. */
-static void step_add_inner_markers(struct step *step, uint32_t index, bool is_present)
+static void step_add_inner_writers(struct step *step, uint32_t index, bool is_present)
 {
     const struct sync_plan *plan = step->writer->plan;
     const struct bytes key = buf_bytes(plan->changes[index].key);
-    const size_t last = TL_MIN(key.count, KEY_BYTES_MAX - strlen(PREFIX_MARKER));
+    const size_t last = TL_MIN(key.count, KEY_BYTES_MAX - strlen(RELEASES_PREFIX RELEASES_WRITER));
     for (size_t count = strlen(plan->prefix) + 1; count <= last; count++) {
         if (key.data[count - 1] != '/') continue;
         const struct bytes folder = bytes_make(key.data, count);
@@ -87,31 +116,56 @@ static void step_add_inner_markers(struct step *step, uint32_t index, bool is_pr
             index > 0 && bytes_have_prefix(buf_bytes(plan->changes[index - 1].key), folder);
         if (is_handled && index > step->first) continue;
 
-        struct buf *marker = sync_key_of(folder, bytes_of(PREFIX_MARKER));
-        uint64_t revision = sync_plan_find_marker(plan, buf_bytes(marker));
-        if (is_present && revision != 0) step_mark(step, buf_bytes(marker), revision, is_handled);
-        if (!is_present && revision == 0) step_compare(step, buf_bytes(marker), 0);
-        buf_release(marker);
+        struct buf *writer = sync_writer_key(folder);
+        uint64_t revision = find_writer(plan, folder);
+        if (is_present && revision != 0) step_mark(step, buf_bytes(writer), revision, is_handled);
+        if (!is_present && revision == 0) step_compare(step, buf_bytes(writer), 0);
+        buf_release(writer);
     }
 }
 
-static void step_add_absent_markers(struct step *step, uint32_t index)
+static void step_add_absent_writers(struct step *step, uint32_t index)
 {
-    step_add_inner_markers(step, index, false);
+    step_add_inner_writers(step, index, false);
 }
 
 static void step_add_change(struct step *step, uint32_t index)
 {
     const struct sync_change *change = &step->writer->plan->changes[index];
     const struct bytes key = buf_bytes(change->key);
-    step_add_inner_markers(step, index, true);
+    step_add_inner_writers(step, index, true);
     step_compare(step, key, change->old_revision);
     if (change->action == SYNC_DELETE) {
-        const struct trilith_op deletion = {TRILITH_OP_DELETE, key.data, .key_bytes = key.count};
-        client_txn_add_op(&step->txn, CLIENT_TXN_THEN, &deletion);
+        step_delete(step, key);
     } else {
         step_put(step, key, buf_bytes(change->value), change->content_type);
     }
+}
+
+/* Returns the key of the marker between a change and the one before it. Returns NULL before the
+ * first change, and after the last. */
+static struct buf *marker_before(const struct sync_plan *plan, uint32_t index)
+{
+    if (index == 0 || index == plan->changes_count) return NULL;
+    const struct buf *last = plan->changes[index - 1].key, *next = plan->changes[index].key;
+    size_t count_max =
+        TL_MIN(TL_MIN(last->count, next->count), KEY_BYTES_MAX - strlen(PREFIX_MARKER));
+    size_t folder_bytes = strlen(plan->prefix);
+    for (size_t i = folder_bytes; i < count_max && last->data[i] == next->data[i]; i++) {
+        if (last->data[i] == '/') folder_bytes = i + 1;
+    }
+    return sync_key_of(bytes_make(last->data, folder_bytes), bytes_of(PREFIX_MARKER));
+}
+
+static void step_move_marker(struct step *step)
+{
+    struct buf *old = marker_before(step->writer->plan, step->first);
+    struct buf *new = marker_before(step->writer->plan, step->end);
+    bool stays = old != NULL && new != NULL && bytes_equal(buf_bytes(old), buf_bytes(new));
+    if (old != NULL && !stays) step_delete(step, buf_bytes(old));
+    if (new != NULL && !stays) step_put(step, buf_bytes(new), bytes_of(PREFIX_UNFINISHED), NULL);
+    buf_release(old);
+    buf_release(new);
 }
 
 /* ---- one step ---- */
@@ -123,11 +177,14 @@ static uint32_t step_fill(struct step *step, uint32_t index, uint32_t end,
 {
     /* The smaller limit suits any distribution of the keys among tablets. */
     bool allows_steps = step->writer->plan->cli->options->config.allows_steps;
-    const size_t bytes_max = allows_steps ? TXN_BYTES_MAX : TXN_EXTENDED_BYTES_MAX;
+    const bool is_divided = step->writer->is_divided;
+    const size_t bytes_max = (allows_steps ? TXN_BYTES_MAX : TXN_EXTENDED_BYTES_MAX) -
+                             (is_divided ? MARKER_OPS_BYTES : 0);
+    const uint32_t count_max = TXN_COMPOUND_LIST_MAX - (is_divided ? MARKER_OPS_COUNT : 0);
     for (; index < end; index++) {
         const struct client_txn_size before = step->txn.size, *size = &step->txn.size;
         add(step, index);
-        if (size->counts[CLIENT_TXN_IF] <= TXN_COMPOUND_LIST_MAX &&
+        if (size->counts[CLIENT_TXN_IF] <= count_max &&
             size->stored_bytes + OVERHEAD_BYTES <= bytes_max)
             continue;
         step->txn.size = before;
@@ -136,12 +193,14 @@ static uint32_t step_fill(struct step *step, uint32_t index, uint32_t end,
     return index;
 }
 
-/* Returns a step that only rewrites the prefix's own marker. */
+/* Returns a step that only rewrites the writer's key of the prefix itself. */
 static struct step step_begin(const struct writer *writer, uint32_t first)
 {
     struct step step = {.writer = writer, .first = first, .end = first};
-    const struct bytes marker = buf_bytes(writer->plan->marker);
-    step_mark(&step, marker, sync_plan_find_marker(writer->plan, marker), writer->has_marked);
+    const struct bytes prefix = bytes_of(writer->plan->prefix);
+    struct buf *key = sync_writer_key(prefix);
+    step_mark(&step, buf_bytes(key), find_writer(writer->plan, prefix), writer->has_marked);
+    buf_release(key);
     return step;
 }
 
@@ -152,9 +211,10 @@ static struct step step_make(const struct writer *writer, uint32_t first)
     step_add_change(&step, first);
     step.end = step_fill(&step, first + 1, writer->plan->changes_count, step_add_change);
 
-    /* An absent marker matters only against the very first sync of its folder, which is no reason
+    /* An absent writer's key matters only against the very first sync of its folder, which is no reason
      * to refuse a change. These conditions therefore get only the capacity that is left. */
-    (void)step_fill(&step, first, step.end, step_add_absent_markers);
+    (void)step_fill(&step, first, step.end, step_add_absent_writers);
+    step_move_marker(&step);
     return step;
 }
 
@@ -195,17 +255,23 @@ static int step_send(struct step *step)
 
 /* ---- all steps ---- */
 
-uint32_t sync_steps_count(const struct sync_plan *plan)
+static uint32_t count_steps(const struct sync_plan *plan, bool is_divided)
 {
-    struct writer writer = {.plan = plan};
+    struct writer writer = {.plan = plan, .is_divided = is_divided};
     hash_format((struct hash128){}, writer.nonce);
     uint32_t count = 0;
-    for (uint32_t first = 0; first < plan->changes_count; count++) {
+    for (uint32_t first = 0; first < plan->changes_count && (is_divided || count < 2); count++) {
         struct step step = step_make(&writer, first);
         first = step.end;
         client_txn_clear(&step.txn);
     }
     return count;
+}
+
+uint32_t sync_steps_count(const struct sync_plan *plan)
+{
+    uint32_t count = count_steps(plan, false);
+    return count > 1 ? count_steps(plan, true) : count;
 }
 
 /* Lets the nodes check all steps without executing them, so that no step is refused after others
@@ -224,17 +290,18 @@ static int writer_try_steps(const struct writer *writer)
     return code == TRILITH_CONDITION_FAILED ? TRILITH_OK : code;
 }
 
-/* Creates the marker of a prefix that can be within another, and checks the plan's state again. */
-static int writer_create_inner_marker(struct writer *writer)
+/* Creates the writer's key of a prefix that can be within another, and checks the plan's state again. */
+static int writer_claim_inner(struct writer *writer)
 {
     const struct sync_plan *plan = writer->plan;
     bool is_inner = strchr(plan->prefix, '/') != strrchr(plan->prefix, '/');
-    if (!is_inner || sync_plan_find_marker(plan, buf_bytes(plan->marker)) != 0) return TRILITH_OK;
+    if (!is_inner || find_writer(plan, bytes_of(plan->prefix)) != 0) return TRILITH_OK;
 
     struct step step = step_begin(writer, 0);
     int code = step_send(&step);
     writer->has_marked = true;
-    return code == TRILITH_OK ? sync_plan_verify(plan) : code;
+    struct sync_state state;
+    return code == TRILITH_OK ? sync_plan_verify(plan, false, &state) : code;
 }
 
 /* Says in which state a failure has left the prefix, and returns the exit code. */
@@ -258,18 +325,24 @@ static int report_outcome(const struct sync_plan *plan, int code, uint32_t writt
     return code == TRILITH_UNAVAILABLE && written_count > 0 ? TRILITH_ERROR : code;
 }
 
-int sync_steps_write(const struct sync_plan *plan, uint32_t steps_count)
+int sync_steps_write(const struct sync_plan *plan, uint32_t steps_count,
+                     char out_nonce[HASH_TEXT_BYTES])
 {
-    struct writer writer = {.plan = plan};
+    struct writer writer = {.plan = plan, .is_divided = steps_count > 1};
     struct hash128 nonce;
     if (getrandom(&nonce, sizeof nonce, 0) != sizeof nonce) {
         (void)report_errno("getrandom");
         return TRILITH_ERROR;
     }
     hash_format(nonce, writer.nonce);
+    hash_format(nonce, out_nonce);
 
     int code = steps_count > 1 ? writer_try_steps(&writer) : TRILITH_OK;
-    if (code == TRILITH_OK) code = writer_create_inner_marker(&writer);
+    if (code == TRILITH_OK) code = writer_claim_inner(&writer);
+    if (code == TRILITH_OK && steps_count == 0) {
+        struct step step = step_begin(&writer, 0);
+        code = step_send(&step);
+    }
 
     uint32_t written_count = 0;
     while (code == TRILITH_OK && written_count < plan->changes_count) {

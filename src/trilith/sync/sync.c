@@ -1,4 +1,4 @@
-/* sync.c - the verb `sync`, which makes a prefix equal to a directory or a file; see sync.h. */
+/* sync.c - the verb `sync`, which makes a prefix equal to its source; see sync.h. */
 
 #include "sync.h"
 
@@ -11,25 +11,42 @@
 
 #include "../common/report.h"
 #include "../keys/prefix.h"
+#include "../versions/indexes.h"
+#include "../versions/rules.h"
+#include "git.h"
+#include "guards.h"
 #include "preview.h"
 #include "steps.h"
+#include "trilith/wire/row.h"
 
 #define EXIT_DIFFERS TRILITH_CONDITION_FAILED
 
-int sync_compare(const struct cli *cli, struct sync_entries *entries, const char *source,
-                 struct sync_plan *plan)
+bool sync_check_prefix(const char *prefix)
 {
-    if (!sync_entries_sort(entries)) return TRILITH_ERROR;
+    if (!prefix_check(prefix)) return false;
+    if (strlen(prefix) > KEY_BYTES_MAX - strlen(RELEASES_PREFIX RELEASES_WRITER))
+        return report_error("the prefix is too long");
+    return !bytes_have_prefix(bytes_of(prefix), bytes_of(".trilith/")) ||
+           report_error("the keys under .trilith/ are the records of releases and hosts; name "
+                        "another prefix");
+}
 
+bool sync_check_entries(const struct cli *cli, struct sync_entries *entries, const char *source)
+{
+    if (!sync_entries_sort(entries)) return false;
     bool has_keys = false;
     for (uint32_t i = 0; i < entries->count; i++) has_keys |= !entries->all[i].is_skipped;
-    if (!has_keys && !cli->options->config.allows_empty) {
-        (void)report_error("%s has no keys, so nothing was changed; --allow-empty deletes all keys "
-                           "of %s",
-                           source, entries->prefix);
-        return TRILITH_ERROR;
-    }
-    return sync_plan_make(cli, entries, plan);
+    return has_keys || cli->options->config.allows_empty ||
+           report_error(
+               "%s has no keys, so nothing was changed; --allow-empty deletes all keys of %s",
+               source, entries->prefix);
+}
+
+/* ---- applying a plan ---- */
+
+static bool can_ask(void)
+{
+    return isatty(STDIN_FILENO) != 0 && isatty(STDERR_FILENO) != 0;
 }
 
 /* Returns an exit code that is 0 if the user agrees. cli_confirm() agrees if it cannot ask, but the
@@ -38,7 +55,7 @@ static int confirm(const struct sync_plan *plan)
 {
     const struct cli *cli = plan->cli;
     if (cli->options->is_confirmed) return TRILITH_OK;
-    if (isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) {
+    if (!can_ask()) {
         (void)report_error("nothing was changed, because there is no terminal to ask on; --yes "
                            "writes the changes, and --dry-run only shows them");
         return TRILITH_USAGE;
@@ -54,80 +71,154 @@ static int confirm(const struct sync_plan *plan)
     return TRILITH_ERROR;
 }
 
-int sync_apply(const struct sync_plan *plan, json_t *result)
+/* Prints the changes, and what else the user should know about the prefix. */
+static void show(const struct sync_plan *plan)
 {
-    const struct cli_options *options = plan->cli->options;
-    bool is_json = plan->cli->format == CLI_FORMAT_JSON;
-    if (!is_json) sync_preview_print(plan, stdout);
+    if (plan->cli->format != CLI_FORMAT_JSON) sync_preview_print(plan, stdout);
     (void)fflush(stdout); /* main checks stdout at the end */
 
-    const uint32_t steps_count = sync_steps_count(plan);
-    if (steps_count > 1 && !options->config.allows_steps) {
-        (void)report_error("nothing was changed, because one transaction holds only 1,023 keys and "
-                           "2 MiB; " SYNC_STEPS_HINT);
-        return TRILITH_ERROR;
+    const char *inner;
+    json_t *is_contested;
+    json_object_foreach(plan->scope->owners, inner, is_contested)
+    {
+        if (json_is_false(is_contested))
+            report_note("leaving %s alone, because it has syncs of its own",
+                        key_text_of(bytes_of(inner)).text);
     }
-    if (steps_count > 1) {
-        report_warning("the change takes %" PRIu32 " transactions, so readers can see parts of it",
-                       steps_count);
-    }
+    if (plan->is_unfinished)
+        report_note("an earlier sync is unfinished, so the hosts wait for a complete one");
+}
 
-    bool is_written = steps_count > 0 && !options->is_dry_run;
-    if (is_written) {
-        int code = confirm(plan);
-        if (code == TRILITH_OK) code = sync_steps_write(plan, steps_count);
-        if (code != TRILITH_OK) return code;
-    }
+static bool check_steps(const struct cli *cli, uint32_t steps_count)
+{
+    if (steps_count <= 1) return true;
+    if (!cli->options->config.allows_steps)
+        return report_error("nothing was changed, because one transaction holds only 1,023 keys "
+                            "and 2 MiB; " SYNC_STEPS_HINT);
+    report_warning("the change takes %" PRIu32
+                   " transactions, so readers other than mirror and exec can see parts of it",
+                   steps_count);
+    return true;
+}
 
-    if (is_json) {
-        cli_json_put(result, "written", json_boolean(is_written));
-        cli_json_put(result, "transactions", json_integer(steps_count));
-        sync_preview_add_fields(plan, result);
-        cli_print_json_line(result);
-    } else if (is_written) {
+/* Says at the first release that the prefix cannot be rolled back, when there is still time. */
+static void suggest_rule(const struct sync_plan *plan)
+{
+    const struct bytes prefix = bytes_of(plan->prefix);
+    [[gnu::cleanup(rules_clear)]] struct rules rules = {};
+    if (!rules_try_read(plan->cli, prefix, &rules) || rules_find_covering(&rules, prefix) != NULL)
+        return;
+    [[gnu::cleanup(strbuf_clear)]] struct strbuf word = {};
+    key_add_quoted(&word, prefix);
+    report_hint("to be able to roll back, run `trilith versions keep %s --count 20`",
+                (const char *)word.data);
+}
+
+/* Writes the changes and their release, and returns an exit code. */
+static int write_release(const struct sync_plan *plan, const struct sync_origin *origin,
+                         uint32_t steps_count, uint64_t *out_number)
+{
+    const bool is_json = plan->cli->format == CLI_FORMAT_JSON;
+    char nonce[HASH_TEXT_BYTES];
+    int code = steps_count > 0 ? confirm(plan) : TRILITH_OK;
+    if (code == TRILITH_OK) code = sync_steps_write(plan, steps_count, nonce);
+    if (code == TRILITH_OK) code = sync_publish(plan, origin, nonce, out_number);
+    if (code != TRILITH_OK || is_json) return code;
+
+    if (steps_count > 0) {
         (void)printf("Wrote %" PRIu32 " change%s in %" PRIu32 " transaction%s.\n",
                      plan->changes_count, plan->changes_count == 1 ? "" : "s", steps_count,
                      steps_count == 1 ? "" : "s");
     }
-    return plan->changes_count > 0 && !is_written ? EXIT_DIFFERS : TRILITH_OK;
+    report_line("This is release %" PRIu64 " of %s", *out_number, plan->prefix);
+    if (*out_number == 1) suggest_rule(plan);
+    return code;
 }
 
-/* Lists the source. `root` holds the path of a directory as long as the entries are used. */
-static int read_source(const struct cli *cli, const char *path, char root[PATH_MAX],
-                       struct sync_entries *entries)
+int sync_apply(const struct sync_plan *plan, const struct sync_origin *origin,
+               const json_t *ignored, json_t *result)
 {
-    struct stat status;
-    if (strcmp(path, "-") == 0 || stat(path, &status) != 0 || !S_ISDIR(status.st_mode))
-        return sync_read_file(entries, cli, path);
+    const struct cli *cli = plan->cli;
+    show(plan);
+    const uint32_t steps_count = sync_steps_count(plan);
+    int code = origin->is_rollback ? TRILITH_OK : sync_check_guards(plan, ignored, result);
+    if (code == TRILITH_OK && !check_steps(cli, steps_count)) code = TRILITH_ERROR;
+    if (code != TRILITH_OK && code != EXIT_DIFFERS) return code;
 
-    if (cli->options->format != NULL) {
-        (void)report_error("--format applies to a file, but %s is a directory, whose files are "
-                           "stored as they are",
-                           path);
-        return TRILITH_USAGE;
+    /* A script without --yes may only want to compare, so it gets no release without changes. */
+    const bool differs = plan->changes_count > 0 || plan->is_unfinished;
+    const bool is_written = code == TRILITH_OK && !cli->options->is_dry_run &&
+                            sync_needs_release(plan, origin) &&
+                            (differs || cli->options->is_confirmed || can_ask());
+    const struct release_record *record = sync_scope_record(plan->scope);
+    uint64_t number = record != NULL ? record->all->number : 0;
+    if (is_written) code = write_release(plan, origin, steps_count, &number);
+    if (is_written && code != TRILITH_OK) return code;
+
+    if (differs && !is_written) code = EXIT_DIFFERS;
+    cli_json_put(result, "written", json_boolean(is_written && steps_count > 0));
+    cli_json_put(result, "transactions", json_integer(steps_count));
+    if (code == TRILITH_OK && number != 0) cli_json_put_number(result, "release", number);
+    /*WAIT*/
+    if (cli->format == CLI_FORMAT_JSON) {
+        sync_preview_add_fields(plan, result);
+        cli_print_json_line(result);
     }
+    return code;
+}
+
+/* ---- the verb ---- */
+
+/* Lists a directory or a file. `root` holds its real path as long as the entries are used. */
+static int read_path(const struct cli *cli, const char *path, char root[PATH_MAX],
+                     struct sync_entries *entries)
+{
     /* A link such as the `current` of a mirror is resolved once, so that it gives one state. */
-    bool is_read =
-        realpath(path, root) != NULL ? sync_read_directory(entries, root) : report_errno(path);
-    return is_read ? TRILITH_OK : TRILITH_ERROR;
+    struct stat status;
+    const bool asks_git = !cli->options->config.ignores_git;
+    const bool is_found =
+        strcmp(path, "-") != 0 && realpath(path, root) != NULL && stat(root, &status) == 0;
+    int code;
+    if (!is_found || !S_ISDIR(status.st_mode)) {
+        code = sync_read_file(entries, cli, path);
+    } else if (cli->options->format != NULL) {
+        code = report_exit(
+            TRILITH_USAGE,
+            "--format applies to a file, but %s is a directory, whose files are stored as they are",
+            path);
+    } else {
+        code = sync_read_directory(entries, root, asks_git) ? TRILITH_OK : TRILITH_ERROR;
+    }
+
+    if (code == TRILITH_OK && is_found && asks_git && git_is_in_work_tree(root))
+        git_describe(root, &entries->author, &entries->message);
+    return code;
 }
 
 int cli_sync(struct cli *cli)
 {
-    const char *path = cli->args[0], *prefix = cli->args[1];
-    if (!prefix_check(prefix)) return TRILITH_USAGE;
+    const char *from = cli->options->config.source_prefix, *prefix = cli->args[cli->args_count - 1];
+    const char *source = from != NULL ? from : cli->args[0];
+    if (!sync_check_prefix(prefix)) return TRILITH_USAGE;
 
     char root[PATH_MAX];
-    struct sync_entries entries = {.prefix = prefix};
-    struct sync_plan plan = {};
-    int code = read_source(cli, path, root, &entries);
-    if (code == TRILITH_OK)
-        code = sync_compare(cli, &entries, strcmp(path, "-") != 0 ? path : "standard input", &plan);
-    sync_entries_clear(&entries);
+    [[gnu::cleanup(sync_scope_clear)]] struct sync_scope scope = sync_scope_make(cli, prefix);
+    [[gnu::cleanup(sync_entries_clear)]] struct sync_entries entries = {
+        .prefix = prefix, .exclusions = scope.exclusions};
+    int code = from != NULL ? sync_read_prefix(&entries, cli, from)
+                            : read_path(cli, source, root, &entries);
+    if (code != TRILITH_OK) return code;
+    if (!sync_check_entries(cli, &entries, strcmp(source, "-") != 0 ? source : "standard input") ||
+        !(cli->options->config.allows_any_names || sync_entries_check_paths(&entries)))
+        return TRILITH_ERROR;
 
-    json_t *result = json_object();
-    if (code == TRILITH_OK) code = sync_apply(&plan, result);
-    json_decref(result);
-    sync_plan_clear(&plan);
-    return code;
+    [[gnu::cleanup(sync_plan_clear)]] struct sync_plan plan = {};
+    code = sync_scope_read(&scope, cli);
+    if (code == TRILITH_OK) code = sync_plan_make(cli, &scope, &entries, true, &plan);
+    if (code != TRILITH_OK) return code;
+
+    const struct sync_origin origin = {.author = strbuf_bytes(&entries.author),
+                                       .message = strbuf_bytes(&entries.message)};
+    [[gnu::cleanup(json_decrefp)]] json_t *result = json_object();
+    return sync_apply(&plan, &origin, entries.ignored, result);
 }

@@ -1,4 +1,4 @@
-/* sync.h - the part that sync and versions rollback share: from the entries to the written keys.
+/* sync.h - the part that sync and rollback share: from the entries to the written keys.
  *
  * Errors:     Each function has printed the reason for a failure.
  * Thread:     one.
@@ -7,15 +7,20 @@
 #ifndef TRILITH_SYNC_H
 #define TRILITH_SYNC_H
 
-#include "plan.h"
+#include "publish.h"
 
-/* Sorts and checks the entries, and makes their plan. `source` names them in messages. Returns an
- * exit code. The plan is empty before the call, and the caller clears it in any case. */
-int sync_compare(const struct cli *cli, struct sync_entries *entries, const char *source,
-                 struct sync_plan *plan);
+/* Checks that the prefix can have releases. */
+bool sync_check_prefix(const char *prefix);
 
-/* Shows the plan, asks, and writes it. `result` is the object that -o json prints, to which the
- * function adds its fields. Returns the exit code of the verb. */
-int sync_apply(const struct sync_plan *plan, struct json_t *result);
+/* Sorts the entries, and checks that there are any. `source` names them in messages. */
+bool sync_check_entries(const struct cli *cli, struct sync_entries *entries, const char *source);
+
+/* Shows the plan, asks, writes it, records its release, and with --wait waits for the hosts. Returns
+ * the exit code of the verb.
+ *
+ * ignored  as in struct sync_entries
+ * result   the object that -o json prints, to which the function adds its fields */
+int sync_apply(const struct sync_plan *plan, const struct sync_origin *origin,
+               const json_t *ignored, json_t *result);
 
 #endif

@@ -15,6 +15,7 @@
 #include "../keys/prefix.h"
 #include "indexes.h"
 #include "past_select.h"
+#include "releases.h"
 #include "rules.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/clock.h"
@@ -77,13 +78,13 @@ static void changes_add(struct changes *changes, struct bytes key,
 }
 
 /* Notes the displaced versions of a key, which lie between its first version and its oldest kept
- * one. Each sync rewrites its marker, whose versions tell nothing. */
+ * one. */
 static void changes_note_displaced(struct changes *changes,
                                    const struct trilith_version_index *index)
 {
     const struct bytes key = bytes_make(index->key, index->key_bytes);
     uint64_t end_us = index->versions[index->versions_count - 1].time_us;
-    if (!index_is_trimmed(index) || prefix_is_marker(key) || index->first_us > changes->last_us ||
+    if (!index_is_trimmed(index) || index->first_us > changes->last_us ||
         end_us <= changes->displaced_us) {
         return;
     }
@@ -93,6 +94,7 @@ static void changes_note_displaced(struct changes *changes,
 
 static void changes_add_index(struct changes *changes, const struct trilith_version_index *index)
 {
+    if (prefix_is_marker(bytes_make(index->key, index->key_bytes))) return;
     changes_note_displaced(changes, index);
     for (size_t i = 0; i < index->versions_count; i++) {
         /* The time of an adopted version is not that of its change. */
@@ -103,15 +105,23 @@ static void changes_add_index(struct changes *changes, const struct trilith_vers
     }
 }
 
-static void changes_print(const struct changes *changes, enum cli_format format)
+static void changes_print(const struct changes *changes, const struct cli *cli, struct bytes prefix)
 {
     static const struct column columns[] = {VERSION_COLUMNS, {"KEY", .member = "key"}, {}};
-    struct records records = records_begin(format, columns);
+    static const struct column with_release[] = {
+        VERSION_COLUMNS, {"RELEASE", .member = "release"}, {"KEY", .member = "key"}, {}};
+    [[gnu::cleanup(releases_clear)]] struct releases releases;
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
+    (void)releases_read(cli, prefix, &releases, &response); /* The list is complete without them. */
+    struct records records =
+        records_begin(cli->format, releases.count > 0 ? with_release : columns);
     for (uint32_t i = 0; i < changes->count; i++) {
         const struct change *change = &changes->all[i];
         json_t *row = json_object();
         cli_encode(row, "key", "key_encoding", change->texts, change->key_bytes);
         version_add_fields(row, &change->version);
+        releases_add_field(&releases, bytes_make(change->texts, change->key_bytes),
+                           change->version.revision, row);
         (void)records_add(&records, row);
     }
     (void)records_end(&records, TRILITH_OK);
@@ -199,7 +209,7 @@ int cli_versions_changes(struct cli *cli)
     }
 
     changes_cut(&changes, changes.limit);
-    if (code == TRILITH_OK) changes_print(&changes, cli->format);
+    if (code == TRILITH_OK) changes_print(&changes, cli, prefix);
 
     /* Without a period, the user has asked only for what is kept. */
     bool has_period = period->since_ms != 0 || period->until_ms != 0;

@@ -6,17 +6,24 @@
 #include <jansson.h>
 
 #include "../common/records.h"
+#include "difference.h"
 #include "indexes.h"
+#include "past_select.h"
 #include "rules.h"
 #include "trilith/base/alloc.h"
+#include "trilith/base/utf8.h"
 
 int key_history_read(const struct cli *cli, struct bytes key, struct key_history *out_history)
 {
     *out_history = (struct key_history){.cli = cli};
     struct trilith_response *response = &out_history->response;
     enum trilith_status status = index_read(cli, key, response, &out_history->index);
-    if (out_history->index != NULL)
+    if (out_history->index != NULL) {
         out_history->counters = xcalloc(out_history->index->versions_count, sizeof(uint64_t));
+        /* The versions are complete without their releases. */
+        [[gnu::cleanup(trilith_response_clear)]] struct trilith_response ignored;
+        (void)releases_read(cli, key, &out_history->releases, &ignored);
+    }
     if (status == TRILITH_OK || revision_lacks_index(response)) return TRILITH_OK;
     return cli_report(response, status, "history");
 }
@@ -24,6 +31,7 @@ int key_history_read(const struct cli *cli, struct bytes key, struct key_history
 void key_history_clear(struct key_history *history)
 {
     trilith_response_clear(&history->response);
+    releases_clear(&history->releases);
     free(history->counters);
 }
 
@@ -43,6 +51,11 @@ void key_history_learn(struct key_history *history, uint64_t revision, uint64_t 
 
 /* ---- output ---- */
 
+static struct bytes key_of(const struct key_history *history)
+{
+    return bytes_make(history->index->key, history->index->key_bytes);
+}
+
 /* Returns a version as JSON, with all fields that a version of the short history has. `value` is
  * NULL if there is no value. */
 static json_t *make_row(const struct key_history *history, size_t i,
@@ -57,6 +70,7 @@ static json_t *make_row(const struct key_history *history, size_t i,
                                   cluster[0] != '\0' ? "@" : "", cluster));
     }
     version_add_fields(line, version);
+    releases_add_field(&history->releases, key_of(history), version->revision, line);
     const struct trilith_version *last = &history->index->versions[0];
     if (i == 1 && last->is_repeated)
         cli_json_put(line, "last_revision", json_integer((json_int_t)last->revision));
@@ -80,22 +94,29 @@ static void show_value(struct strbuf *cell, const json_t *row, const char *membe
     }
 }
 
+/* Reads the value of a version. Returns an exit code, which is TRILITH_NOT_FOUND without a message
+ * if the version has no value. */
+static int read_value(const struct key_history *history, const struct trilith_version *version,
+                      struct trilith_response *out_response)
+{
+    *out_response = (struct trilith_response){};
+    if (revision_explain(version) != NULL) return TRILITH_NOT_FOUND;
+    const struct bytes key = key_of(history);
+    enum trilith_status status = trilith_get_version(history->cli->client, key.data, key.count,
+                                                     version->revision, out_response);
+
+    /* A later write may have displaced the value since the index was read. */
+    if (status == TRILITH_NOT_FOUND || out_response->http_status == 410) return TRILITH_NOT_FOUND;
+    return status == TRILITH_OK ? TRILITH_OK : cli_report(out_response, status, "history");
+}
+
 /* Reads the value of a version, and adds both. Returns an exit code. */
 static int list_version(const struct key_history *history, size_t i, struct records *records)
 {
-    const struct trilith_version_index *index = history->index;
-    const struct trilith_version *version = &index->versions[i];
-    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response = {};
-    enum trilith_status status = TRILITH_NOT_FOUND;
-    if (revision_explain(version) == NULL) {
-        status = trilith_get_version(history->cli->client, index->key, index->key_bytes,
-                                     version->revision, &response);
-    }
-
-    /* A later write may have displaced the value since the index was read. */
-    if (status != TRILITH_OK && status != TRILITH_NOT_FOUND && response.http_status != 410)
-        return cli_report(&response, status, "history");
-    (void)records_add(records, make_row(history, i, status == TRILITH_OK ? &response : NULL));
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
+    int code = read_value(history, &history->index->versions[i], &response);
+    if (code != TRILITH_OK && code != TRILITH_NOT_FOUND) return code;
+    (void)records_add(records, make_row(history, i, code == TRILITH_OK ? &response : NULL));
     return TRILITH_OK;
 }
 
@@ -158,7 +179,13 @@ int key_history_print(const struct key_history *history)
 {
     static const struct column columns[] = {
         VERSION_COLUMNS, {"VALUE", "value", .show = show_value}, {}};
-    struct records records = records_begin(history->cli->format, columns);
+    static const struct column with_release[] = {VERSION_COLUMNS,
+                                                 {"RELEASE", .member = "release"},
+                                                 {"VALUE", "value", .show = show_value},
+                                                 {}};
+    bool has_releases = releases_find_owner(&history->releases, key_of(history)) != NULL;
+    struct records records =
+        records_begin(history->cli->format, has_releases ? with_release : columns);
     const struct trilith_version_index *index = history->index;
     const struct trilith_version *last = &index->versions[0];
     int code = TRILITH_OK;
@@ -180,6 +207,57 @@ int key_history_print(const struct key_history *history)
             index->purged_by != NULL ? ", by " : "", index->purged_by != NULL ? author.text : "");
     }
     if (history->cli->format == CLI_FORMAT_TABLE) suggest_revert(history);
+    return TRILITH_OK;
+}
+
+/* Appends the line that introduces a version's difference. */
+static void add_heading(const struct key_history *history, size_t i, struct strbuf *out)
+{
+    [[gnu::cleanup(json_decrefp)]] json_t *row = make_row(history, i, NULL);
+    const struct trilith_version *version = &history->index->versions[i];
+    strbuf_printf(out, "revision %" PRIu64 " at %s: %s", version->revision,
+                  cli_json_text(row, "time"), cli_json_text(row, "change"));
+    if (version->author != NULL) strbuf_printf(out, " by %s", utf8_masked_of(version->author).text);
+
+    const struct release *release =
+        releases_find_change(&history->releases, key_of(history), version->revision);
+    if (release != NULL) {
+        strbuf_printf(out, ", release %" PRIu64 " by %s", release->number,
+                      utf8_masked_of(release->author).text);
+        if (release->message[0] != '\0')
+            strbuf_printf(out, ": %s", utf8_masked_of(release->message).text);
+    }
+    strbuf_add_byte(out, '\n');
+}
+
+int key_history_print_differences(const struct key_history *history)
+{
+    const struct trilith_version_index *index = history->index;
+    [[gnu::cleanup(strbuf_clear)]] struct strbuf old = {}, text = {};
+    bool is_old_known =
+        !index_is_trimmed(index) && !index->versions[index->versions_count - 1].is_adopted;
+    for (size_t i = index->versions_count; i > (index->versions[0].is_repeated ? 1 : 0); i--) {
+        const struct trilith_version *version = &index->versions[i - 1];
+        [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
+        int code = read_value(history, version, &response);
+        if (code != TRILITH_OK && code != TRILITH_NOT_FOUND) return code;
+
+        bool is_known = code == TRILITH_OK || !version_is_present(version);
+        const struct bytes value =
+            code == TRILITH_OK ? bytes_make(response.body, response.body_bytes) : bytes_of("");
+        strbuf_cut(&text, 0);
+        add_heading(history, i - 1, &text);
+        if (is_known && is_old_known) {
+            difference_add(&text, old.count > 0 ? strbuf_bytes(&old) : bytes_of(""), value);
+        } else {
+            strbuf_printf(&text, "    (%s value is not kept)\n", is_known ? "the previous" : "its");
+        }
+        (void)fwrite(text.data, 1, text.count, stdout);
+
+        strbuf_cut(&old, 0);
+        strbuf_add(&old, value);
+        is_old_known = is_known;
+    }
     return TRILITH_OK;
 }
 

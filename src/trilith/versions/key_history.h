@@ -6,13 +6,14 @@
 #ifndef TRILITH_KEY_HISTORY_H
 #define TRILITH_KEY_HISTORY_H
 
-#include "../common/cli.h"
+#include "releases.h"
 #include "trilith/base/buf.h"
 
 struct key_history {
     const struct cli *cli;
     struct trilith_response response;
     const struct trilith_version_index *index; /* in `response`; NULL if the key has no index */
+    struct releases releases;
     uint64_t *counters; /* for each version, the key's count of writes; 0 if it is not known */
 };
 
@@ -29,6 +30,9 @@ void key_history_learn(struct key_history *history, uint64_t revision, uint64_t 
 
 /* Reads the values, and prints the versions, oldest first. Returns an exit code. */
 int key_history_print(const struct key_history *history);
+
+/* Prints each version with the lines that it has changed, oldest first. Returns an exit code. */
+int key_history_print_differences(const struct key_history *history);
 
 /* Tells the user how to create a rule, if the nodes support rules and none covers the key. */
 void key_history_suggest_rule(const struct cli *cli, struct bytes key);

@@ -54,21 +54,27 @@ static void parts_add(struct past_parts *parts, const struct trilith_version *ve
 struct past_choice past_select_key(struct past_select *select,
                                    const struct trilith_version_index *index)
 {
+    struct past_point point = select->point;
+    const bool is_time = point.revision == 0 && point.position == NULL;
+    if (point.position != NULL) {
+        const struct bytes key = bytes_make(index->key, index->key_bytes);
+        point = (struct past_point){.revision = position_of_key(point.position, key)};
+    }
+
     const struct trilith_version *versions = index->versions;
     size_t count = index->versions_count, later_count = 0;
     while (later_count < count &&
-           is_after(select->point, versions[later_count].time_us, versions[later_count].revision)) {
+           is_after(point, versions[later_count].time_us, versions[later_count].revision))
         later_count++;
-    }
 
-    /* Only a cluster without shards has states by revision. Any parts in it came with a restore. */
-    for (size_t i = 0; i < count && select->point.revision == 0; i++) {
+    /* Only a time can separate the parts of a transaction. */
+    for (size_t i = 0; i < count && is_time; i++) {
         if (versions[i].attempt_us == 0) continue;
         parts_add(i < later_count ? &select->after : &select->before, &versions[i]);
     }
     if (later_count < count && index_is_trimmed(index))
         select->displaced_us = TL_MAX(select->displaced_us, versions[count - 1].time_us);
-    return judge(select->point, index, later_count);
+    return judge(point, index, later_count);
 }
 
 bool past_select_has_transactions(const struct past_select *select)

@@ -9,12 +9,15 @@
 #ifndef TRILITH_PAST_SELECT_H
 #define TRILITH_PAST_SELECT_H
 
-#include "trilith/client.h"
+#include "../keys/position.h"
 
-/* A state includes the changes up to and including its point. Exactly one field is not 0. */
+/* A state includes the changes up to and including its point. Exactly one number is not 0. */
 struct past_point {
     uint64_t time_us;
     uint64_t revision;
+    /* NULL, or the borrowed position that is the point. time_us is then a time at which the keys had
+     * that state, and is only compared with the horizon. */
+    const struct position *position;
 };
 
 enum past_verdict {

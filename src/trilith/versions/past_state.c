@@ -122,7 +122,7 @@ struct reading {
 
 static void reading_add(struct reading *reading, const struct trilith_version_index *index)
 {
-    /* Each sync rewrites its marker, whose versions are thus displaced long before any other. */
+    /* The versions of a marker are displaced long before any other. */
     if (prefix_is_marker(bytes_make(index->key, index->key_bytes))) return;
 
     const struct past_choice choice = past_select_key(&reading->select, index);
@@ -165,14 +165,17 @@ int past_state_read(const struct cli *cli, const struct trilith_range *range,
     *out_state = (struct past_state){.cli = cli, .range = *range, .point = point};
     struct reading reading = {.state = out_state, .select = {.point = point}};
     struct rules rules = {};
-    int code = (point.revision != 0 ? pass_revision : pass_time)(out_state, &rules);
+    int code = point.position != NULL
+                   ? read_rule(out_state, RULES_READ_CLOCK, &rules)
+                   : (point.revision != 0 ? pass_revision : pass_time)(out_state, &rules);
     [[gnu::cleanup(cursor_close)]] struct cursor cursor = indexes_open(cli, range);
     for (const struct trilith_version_index *index;
          code == TRILITH_OK && indexes_next(&cursor, &index);)
         reading_add(&reading, index);
     if (code == TRILITH_OK) code = cursor_report(&cursor);
     if (code == TRILITH_OK) code = read_rule(out_state, RULES_READ_CLOCK, &rules);
-    if (code == TRILITH_OK && point.revision == 0 && rules.time_us <= point.time_us) {
+    bool is_time = point.revision == 0 && point.position == NULL;
+    if (code == TRILITH_OK && is_time && rules.time_us <= point.time_us) {
         (void)report_error("the cluster's clock was set back while the versions were read");
         code = TRILITH_ERROR;
     }

@@ -9,6 +9,7 @@
 #include "../keys/prefix.h"
 #include "indexes.h"
 #include "trilith/base/alloc.h"
+#include "trilith/base/codec.h"
 #include "trilith/wire/row.h"
 
 #define RELEASE_FORMAT "{s:I, s:I, s:b, s:s, s:s, s:I, s:s, s:s, s:I, s:s, "
@@ -108,17 +109,26 @@ static enum trilith_status read_inner(const struct cli *cli, struct bytes prefix
     [[gnu::cleanup(strbuf_clear)]] struct strbuf first = {};
     strbuf_add(&first, bytes_of(RELEASES_PREFIX));
     strbuf_add(&first, prefix);
+    [[gnu::cleanup(cursor_close)]] struct cursor cursor =
+        prefix_open(cli, (const char *)first.data, NULL);
     /* Independent pages need no checkpoint, and the records do not depend on each other. */
-    const struct trilith_scan_options options = {
-        .prefix = first.data, .prefix_bytes = first.count, .independent_pages = true};
-    [[gnu::cleanup(cursor_close)]] struct cursor cursor = cursor_open(cli, &options);
-    for (const struct trilith_item *item; keys_next(&cursor, &item);) {
-        const struct bytes owner =
-            bytes_skip(bytes_make(item->key, item->key_bytes), strlen(RELEASES_PREFIX));
-        if (owner.data[owner.count - 1] != '/') continue;
-        if (add_record(releases, owner, bytes_make(item->value, item->value_bytes), response) !=
-            TRILITH_OK)
+    cursor.options.independent_pages = true;
+    releases->writers = json_object();
+
+    const size_t suffix_bytes = strlen(RELEASES_WRITER);
+    for (struct prefix_item item; prefix_next(&cursor, &item);) {
+        [[gnu::cleanup(strbuf_clear)]] struct strbuf name = {};
+        strbuf_add(&name, prefix);
+        strbuf_add(&name, item.name);
+        if (name.count > suffix_bytes &&
+            strcmp((char *)name.data + name.count - suffix_bytes, RELEASES_WRITER) == 0) {
+            (void)json_object_setn_new_nocheck(releases->writers, (char *)name.data,
+                                               name.count - suffix_bytes,
+                                               json_integer((json_int_t)item.revision));
+        } else if (name.count > 0 && name.data[name.count - 1] == '/' &&
+                   add_record(releases, strbuf_bytes(&name), item.value, response) != TRILITH_OK) {
             return TRILITH_ERROR;
+        }
     }
 
     trilith_response_clear(response);
@@ -127,21 +137,30 @@ static enum trilith_status read_inner(const struct cli *cli, struct bytes prefix
     return cursor.status;
 }
 
+enum trilith_status releases_read_within(const struct cli *cli, const char *prefix,
+                                         struct releases *out_releases,
+                                         struct trilith_response *out_response)
+{
+    *out_releases = (struct releases){};
+    *out_response = (struct trilith_response){};
+    return read_inner(cli, bytes_of(prefix), out_releases, out_response);
+}
+
 enum trilith_status releases_read(const struct cli *cli, struct bytes key,
                                   struct releases *out_releases,
                                   struct trilith_response *out_response)
 {
     *out_releases = (struct releases){};
     *out_response = (struct trilith_response){};
-    enum trilith_status status = TRILITH_OK;
     uint32_t levels_count = 0;
-    for (size_t count = 1; count <= key.count && status == TRILITH_OK; count++) {
+    for (size_t count = 1; count < key.count && levels_count < PREFIX_LEVELS_MAX; count++) {
         if (key.data[count - 1] != '/') continue;
-        if (count == key.count) return read_inner(cli, key, out_releases, out_response);
-        if (levels_count++ < PREFIX_LEVELS_MAX)
-            status = read_outer(cli, bytes_make(key.data, count), out_releases, out_response);
+        levels_count++;
+        enum trilith_status status =
+            read_outer(cli, bytes_make(key.data, count), out_releases, out_response);
+        if (status != TRILITH_OK) return status;
     }
-    return status;
+    return read_inner(cli, key, out_releases, out_response);
 }
 
 void releases_clear(struct releases *releases)
@@ -152,6 +171,7 @@ void releases_clear(struct releases *releases)
         free(releases->records[i].all);
     }
     free(releases->records);
+    json_decref(releases->writers);
     *releases = (struct releases){};
 }
 
@@ -194,6 +214,13 @@ const struct release *releases_find_change(const struct releases *releases, stru
     return NULL;
 }
 
+void releases_add_field(const struct releases *releases, struct bytes key, uint64_t revision,
+                        json_t *row)
+{
+    const struct release *release = releases_find_change(releases, key, revision);
+    if (release != NULL) cli_json_put_number(row, "release", release->number);
+}
+
 const struct release *release_at(const struct release_record *record,
                                  const struct position *position)
 {
@@ -212,6 +239,14 @@ const struct release *release_of_sync(const struct release_record *record, uint3
         if (!record->all[i].is_rollback && skipped_count-- == 0) return &record->all[i];
     }
     return NULL;
+}
+
+void release_digest_add(struct hash128 *digest, struct bytes name, uint64_t revision)
+{
+    uint8_t number[sizeof revision];
+    put_u64_be(number, revision);
+    const struct bytes parts[] = {bytes_make(number, sizeof number), name};
+    digest_add(digest, hash_parts(parts, TL_COUNT_OF(parts)));
 }
 
 bool release_excludes(const json_t *exclusions, struct bytes name)

@@ -17,6 +17,7 @@
 #include <jansson.h>
 
 #include "../keys/position.h"
+#include "trilith/base/hash.h"
 #include "trilith/wire/token.h"
 
 #define RELEASES_WRITER ".writer"
@@ -47,11 +48,15 @@ struct release_record {
 struct releases {
     struct release_record *records; /* sorted by prefix */
     uint32_t count;
+    json_t *writers; /* owned; the revision of each writer's key that was read, by its prefix */
 };
 
-/* Reads the records of the folders that contain `key`, as far as the token may read them. If the
- * key ends with a slash, it also reads the records of that prefix and of all within it. It prints
- * no error. The caller clears the list and the response in any case. */
+/* Reads the records of all prefixes that begin with this one. It prints no error. The caller clears
+ * the list and the response in any case. */
+enum trilith_status releases_read_within(const struct cli *cli, const char *prefix,
+                                         struct releases *out_releases,
+                                         struct trilith_response *out_response);
+/* Also reads the records of the folders that contain a key or a prefix, as far as the token may. */
 enum trilith_status releases_read(const struct cli *cli, struct bytes key,
                                   struct releases *out_releases,
                                   struct trilith_response *out_response);
@@ -72,6 +77,12 @@ const struct release *release_at(const struct release_record *record,
  * NULL if there is none, or if the record is NULL. */
 const struct release *release_of_sync(const struct release_record *record, uint32_t skipped_count);
 
+/* Adds the member `release` to a version's row, if a release has written that version. */
+void releases_add_field(const struct releases *releases, struct bytes key, uint64_t revision,
+                        json_t *row);
+
+/* Adds a key to the digest of a release. */
+void release_digest_add(struct hash128 *digest, struct bytes name, uint64_t revision);
 /* Returns whether one of the patterns matches the name, or one of its folders. */
 bool release_excludes(const json_t *exclusions, struct bytes name);
 /* Returns the value of a record that has a further release, as a malloced string. The record is

@@ -199,4 +199,3 @@ def test_token_needs_only_its_prefix(new_cluster, tmp_path):
 def test_wrong_arguments_are_refused():
     assert "slash" in offline("versions", "rollback", "cfg", "--until=now", code=2)
     assert "empty" in offline("versions", "rollback", "", "--until=now", code=2)
-    assert "--until" in offline("versions", "rollback", "cfg/", code=2)

@@ -1,4 +1,4 @@
-"""Tests `trilith sync`, with and without shards."""
+"""Tests `trilith sync`, with and without shards. test_releases.py tests its guards."""
 
 import json
 import os
@@ -26,9 +26,15 @@ def cluster(request):
         yield cluster
 
 
+def unguarded(cluster, text):
+    keys = Prefix(cluster, text)
+    keys.sync_words = ("--overwrite", "--replace-all")
+    return keys
+
+
 @pytest.fixture
 def keys(cluster, request):
-    return Prefix(cluster, request.node.originalname + "/")
+    return unguarded(cluster, request.node.originalname + "/")
 
 
 @pytest.mark.tier(1)
@@ -56,7 +62,7 @@ def test_only_the_difference_is_shown_and_written(keys, tmp_path):
     assert keys.values() == files
     assert keys.node.get(keys.text[:-1] + "2/other").body == b"stays"
     after = keys.revisions()
-    assert after["same"] == before["same"] and MARKER in after
+    assert after["same"] == before["same"] and after.keys() == files.keys()
     assert keys.is_sharded or len(set(after.values())) == 2
 
     with intercepted(keys.node) as proxy:
@@ -79,7 +85,7 @@ def test_json_has_values_only_with_diff(keys, tmp_path):
     change |= {"old_value": "old", "value": "/w==", "encoding": "base64"}
     deletion |= {"old_value": "x"}
     result = json.loads(keys.sync(0, "", tmp_path, "--yes", "--diff", "-o", "json"))
-    assert result == {"written": True, **counts, "changes": [change, deletion]}
+    assert result == {"written": True, "release": 1, **counts, "changes": [change, deletion]}
 
 
 def test_diff_shows_the_changed_lines_as_plain_text(keys, tmp_path):
@@ -153,7 +159,7 @@ def test_wrong_arguments_are_refused(tmp_path, monkeypatch):
 def test_unsafe_directory_is_refused(tmp_path, make, text):
     write_tree(tmp_path, {"config/sub/a": "1", "config/.git/config": "", "config2/secret": ""})
     make(tmp_path / "config/sub/x")
-    message = offline("sync", str(tmp_path / "config"), "cfg/", "--yes", code=1)
+    message = offline("sync", str(tmp_path / "config"), "cfg/", "--yes", "--no-git", code=1)
     assert text in message and "config/sub/" in message
 
 
@@ -162,7 +168,7 @@ def test_git_is_left_out_and_inner_links_are_followed(keys, tmp_path):
     (root / "file").symlink_to(root / "sub/.gitignore")
     (root / "folder").symlink_to("sub")
     (tmp_path / "current").symlink_to("v1")
-    output = keys.sync(0, f"leaving out {root}/.git\n", tmp_path / "current", "--yes")
+    output = keys.sync(0, f"leaving out {root}/.git\n", tmp_path / "current", "--yes", "--no-git")
     assert f"leaving out {root}/sub/.git\n" in output
     assert keys.values() == {"file": "1", "folder/.gitignore": "1", "sub/.gitignore": "1"}
     keys.sync(1, "never uploaded", root / ".git", "--yes")
@@ -177,7 +183,7 @@ def test_file_name_may_be_any_bytes(keys, tmp_path):
 
 def test_empty_source_deletes_only_on_request(keys, tmp_path):
     keys.put("a", "1")
-    write_tree(tmp_path, {".git/HEAD": ""})
+    write_tree(tmp_path, {".hg/store": ""})
     (tmp_path / "folder").mkdir()
     keys.sync(1, "--allow-empty", tmp_path, "--yes")
     keys.sync(1, "", "-", "--yes", input=b"")
@@ -335,15 +341,15 @@ def test_largest_values_are_written_or_refused_by_name(keys, tmp_path):
     assert keys.revisions() == before
 
 
-def test_concurrent_write_conflicts_only_on_a_changed_key(keys, tmp_path):
-    for name, code in (("added", 4), ("changed", 4), ("deleted", 4), ("same", 0)):
+def test_concurrent_write_survives_and_is_no_part_of_a_release(keys, tmp_path):
+    for name in ("added", "changed", "deleted", "same"):
         old = {"changed": "1", "deleted": "1", "same": "1"}
         keys.sync(0, "", write_tree(tmp_path / "old", old), "--yes")
         new = {"added": "2", "changed": "2", "same": "1"}
         with intercepted(keys.node, lambda _, name=name: keys.put(name, "other")) as proxy:
-            text = "nothing was changed" if code else "Wrote"
-            keys.sync(code, text, write_tree(tmp_path / "new", new), "--yes", via=proxy)
-        assert keys.values() == (old if code else new) | {name: "other"}
+            text = "the release is not recorded" if name == "same" else "nothing was changed"
+            keys.sync(4, text, write_tree(tmp_path / "new", new), "--yes", via=proxy)
+        assert keys.values() == (new if name == "same" else old) | {name: "other"}
 
 
 def overtake(loser, loser_source, winner, winner_source, *words, write=1):
@@ -358,7 +364,7 @@ def overtake(loser, loser_source, winner, winner_source, *words, write=1):
 
 
 def test_syncs_of_different_keys_conflict(keys, tmp_path):
-    for i in range(2):  # The marker is absent in the first round.
+    for i in range(2):  # The writer's key is absent in the first round.
         ours, theirs = {f"ours{i}": "1"}, {f"theirs{i}": "1"}
         present = keys.values()
         sources = [write_tree(tmp_path / str(*new), present | new) for new in (ours, theirs)]
@@ -369,8 +375,8 @@ def test_syncs_of_different_keys_conflict(keys, tmp_path):
 @pytest.mark.parametrize("has_marker", [False, True])
 @pytest.mark.parametrize("winner", ["outer", "inner"])
 def test_syncs_of_nested_prefixes_conflict(keys, tmp_path, has_marker, winner):
-    outer = Prefix(keys.cluster, f"{winner}-{has_marker}-{keys.text}")
-    inner = Prefix(keys.cluster, outer / "web/")
+    outer = unguarded(keys.cluster, f"{winner}-{has_marker}-{keys.text}")
+    inner = unguarded(keys.cluster, outer / "web/")
     if has_marker:
         inner.sync(0, "", write_tree(tmp_path / "first", {"a": "0"}), "--yes")
     outer.sync(0, "", write_tree(tmp_path / "outer", {"web/a": "0", "web/b": "0"}), "--yes")
@@ -393,13 +399,14 @@ def test_later_step_yields_to_another_sync(keys, tmp_path):
     ours = write_tree(tmp_path / "ours", {f"{i:04}": "1" for i in range(1100)})
     theirs = write_tree(tmp_path / "theirs", {"0000": "2"})
     # The first two requests are the trials of the steps.
-    assert "only 1023 of 1100" in overtake(keys, ours, keys, theirs, "--in-steps", write=4)
+    assert "only 1021 of 1100" in overtake(keys, ours, keys, theirs, "--in-steps", write=4)
     assert keys.values() == {"0000": "2"}
 
 
 def test_simultaneous_syncs_leave_one_of_the_sources(keys, tmp_path):
     def sync(source):
-        return run_trilith([keys.node], "sync", source, keys.text, "--yes").returncode
+        words = "sync", source, keys.text, "--yes", *keys.sync_words
+        return run_trilith([keys.node], *words).returncode
 
     generator = random.Random(135)
     with ThreadPoolExecutor(3) as pool:
@@ -415,7 +422,7 @@ def test_simultaneous_syncs_leave_one_of_the_sources(keys, tmp_path):
 def test_lost_response_is_no_conflict(keys, tmp_path):
     with intercepted(keys.node, is_lost=lambda number: number == 1) as proxy:
         keys.sync(0, "Wrote 1 change", write_tree(tmp_path, {"a": "1"}), "--yes", via=proxy)
-    assert proxy.writes_count == 2 and keys.rows()["a"]["version"] == 1
+    assert proxy.writes_count == 3 and keys.rows()["a"]["version"] == 1
 
 
 @pytest.mark.tier(3)
@@ -442,7 +449,7 @@ def test_token_needs_only_its_prefix(new_cluster, tmp_path):
 
 
 def measure_sync(keys, source):
-    """Returns the CPU seconds and the peak bytes of a sync, at the time of its only write."""
+    """Returns the CPU seconds and the peak bytes of a sync, at the time of its last write."""
     costs = []
 
     def measure(_):
@@ -454,7 +461,7 @@ def measure_sync(keys, source):
         words = (program("trilith"), "-e", proxy.address, "sync", source, keys.text, "--yes")
         with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as process:
             assert "Wrote 1 change" in process.stdout.read()
-    return costs[0]
+    return costs[-1]
 
 
 @pytest.mark.tier(3)

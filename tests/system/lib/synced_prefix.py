@@ -1,4 +1,4 @@
-"""A prefix for the tests of sync and versions rollback, and a proxy that intercepts their writes."""
+"""A prefix for the tests of sync and rollback, and a proxy that intercepts their writes."""
 
 import base64
 import contextlib
@@ -17,6 +17,9 @@ MARKER = ".trilith-sync"
 class Prefix:
     """The keys under one prefix, and the commands on them."""
 
+    # Further options for every command, and for every sync.
+    common_words, sync_words = (), ()
+
     def __init__(self, cluster, text):
         self.cluster, self.node, self.text = cluster, cluster.nodes[0], text
         self.is_sharded = "--shards" in cluster.options
@@ -28,16 +31,18 @@ class Prefix:
         """Runs trilith, checks its exit code and that it prints `text`, and returns its output."""
         if "input" not in options:
             options["stdin"] = subprocess.DEVNULL
+        words = (*self.common_words, *words)
         done = expect(code, text, [via or self.node], *map(str, words), **options)
         return (done.stdout + done.stderr).decode()
 
     def sync(self, code, text, source, *words, **options):
-        return self.run(code, text, "sync", source, self.text, *words, **options)
+        return self.run(code, text, "sync", source, self.text, *self.sync_words, *words, **options)
 
-    def token_options(self, directory, right):
+    def token_options(self, directory, right, name=None):
         """Returns the options for a new token that may only "read" or "write" this prefix."""
-        replace(str(directory / right), add_token(self.node, right, **{right: [self.text]}))
-        return ("--ca", self.cluster.keys.ca_file, "--token-file", directory / right)
+        path = directory / (name or right)
+        replace(str(path), add_token(self.node, path.name, **{right: [self.text]}))
+        return ("--ca", self.cluster.keys.ca_file, "--token-file", path)
 
     def put(self, name, value, query="", content_type=None):
         headers = {"Content-Type": content_type} if content_type else {}
