@@ -3095,6 +3095,69 @@ paths:
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
+  /v1/tokens/{name}/rights:
+    post:
+      operationId: addTokenRights
+      tags: [tokens]
+      summary: Adds rights to an access token
+      security: [{AccessToken: []}]
+      parameters:
+        - {name: name, in: path, required: true, schema: {$ref: '#/components/schemas/TokenName'}}
+        - {name: Trilith-All-Keys, in: header, description: Permits the empty prefix, schema: {type: string, enum: ['true']}}
+        - $ref: '#/components/parameters/Wait'
+        - $ref: '#/components/parameters/WaitTimeout'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/GivenRights'}
+      responses:
+        '200':
+          description: The token has the rights; its text, password, roles and expiry are unchanged
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/ChangedRights'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
+    put:
+      operationId: replaceTokenRights
+      tags: [tokens]
+      summary: Replaces the rights of an access token
+      security: [{AccessToken: []}]
+      parameters:
+        - {name: name, in: path, required: true, schema: {$ref: '#/components/schemas/TokenName'}}
+        - {name: Trilith-All-Keys, in: header, description: Permits the empty prefix, schema: {type: string, enum: ['true']}}
+        - $ref: '#/components/parameters/Wait'
+        - $ref: '#/components/parameters/WaitTimeout'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/GivenRights'}
+      responses:
+        '200':
+          description: The token has the rights; its text, password, roles and expiry are unchanged
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/ChangedRights'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
   /v1/tokens/{name}/rotate:
     post:
       operationId: rotateToken
@@ -4359,6 +4422,32 @@ components:
         certificate: {type: boolean, default: false, description: The token belongs to a client certificate with this name}
         any_certificate: {type: boolean, default: false, description: The token stands for verified certificates without their own token; only one token may have this}
         expires_in: {type: integer, minimum: 1, maximum: 315360000, description: Seconds until the token expires; by default it never does}
+    GivenRights:
+      type: object
+      additionalProperties: false
+      description: A token has at most 32 prefixes, each of at most 480 bytes. POST refuses the value false, because it takes no right away
+      properties:
+        read: {type: array, items: {type: string}, description: Prefixes of the keys that the token may read}
+        write: {type: array, items: {type: string}, description: Prefixes of the keys that the token may read and write}
+        admin: {type: boolean}
+        backup: {type: boolean}
+    HeldRights:
+      type: object
+      required: [read, write, admin, backup, roles]
+      properties:
+        read: {type: array, items: {type: string}}
+        write: {type: array, items: {type: string}}
+        admin: {type: boolean}
+        backup: {type: boolean}
+        roles: {type: array, items: {$ref: '#/components/schemas/TokenName'}}
+    ChangedRights:
+      type: object
+      required: [name, before, after, lagging]
+      properties:
+        name: {$ref: '#/components/schemas/TokenName'}
+        before: {$ref: '#/components/schemas/HeldRights'}
+        after: {$ref: '#/components/schemas/HeldRights'}
+        lagging: {$ref: '#/components/schemas/Lagging'}
     TokenExpiry: {type: integer, format: int64, description: Unix time in milliseconds at which the token expires; absent if it never does}
     LastBackup:
       type: object

@@ -360,17 +360,24 @@ static void add_dir(const struct value *value)
     }
 }
 
-/* Stores a value of --read or --write. */
+/* Stores a value of --read, --write or --report. */
 static void add_grant(const struct value *value)
 {
     struct cli_command *command = value->command;
-    bool is_write = strcmp(value->option, "write") == 0;
-    if (value->count == 0) {
+    struct cli_rights *rights = &command->options.token.rights;
+    enum cli_grant_kind kind = strcmp(value->option, "read") == 0    ? CLI_GRANT_READ
+                               : strcmp(value->option, "write") == 0 ? CLI_GRANT_WRITE
+                                                                     : CLI_GRANT_REPORT;
+    if (value->count == 0 && kind == CLI_GRANT_REPORT) {
+        (void)command_refuse(command, "--report is empty; name a prefix such as cfg/");
+    } else if (value->count == 0) {
         (void)command_refuse(command, "--%s is empty; granting all keys requires --%s-all",
                              value->option, value->option);
-    } else if (!cli_rights_add(&command->options.token.rights, is_write, value->text,
-                               value->count)) {
+    } else if (rights->grants_count == CLI_GRANTS_MAX) {
         (void)command_refuse(command, "a token has at most %u prefixes", CLI_GRANTS_MAX);
+    } else {
+        rights->grants[rights->grants_count++] =
+            (struct cli_grant){kind, value->text, value->count};
     }
 }
 
@@ -466,7 +473,7 @@ bool command_set_option(struct cli_command *command, int key, const char *text, 
     if (key > OPTION_TIMEOUT) command->given |= BIT(key);
 
     const option_set keys = OPTIONS_KEY | BIT(OPTION_DELIMITER) | BIT(OPTION_TAG) |
-                            BIT(OPTION_READ) | BIT(OPTION_WRITE);
+                            BIT(OPTION_READ) | BIT(OPTION_WRITE) | BIT(OPTION_REPORT);
     bool is_key = key > OPTION_TIMEOUT && (keys & BIT(key)) != 0;
     if (text != NULL && !is_key && strlen(text) != count)
         return command_refuse(command, "--%s contains a NUL", option->name);
@@ -714,6 +721,8 @@ bool command_check(struct cli_command *command)
         return refuse_action(command, NULL);
     }
     if (!check_options(command)) return false;
+    if (command->verb == verb_find("token", "set") && command->given == 0)
+        return refuse_with_usage(command, "a right such as --read PREFIX is missing");
     const char *mistake = check_arguments(command->verb, command->cli);
     if (mistake != NULL) return refuse_with_usage(command, mistake);
 

@@ -168,11 +168,15 @@
         "let the token read the keys with this prefix; may be repeated")                           \
     OWN(WRITE, "write", "PREFIX", add_grant,                                                       \
         "let the token read and write the keys with this prefix; may be repeated")                 \
+    OWN(REPORT, "report", "PREFIX", add_grant,                                                     \
+        "let mirrors with --wave report on this prefix; may be repeated")                          \
     FLAG(READ_ALL, "read-all", options.token.rights.reads_all, "let the token read all keys")      \
     FLAG(WRITE_ALL, "write-all", options.token.rights.writes_all,                                  \
         "let the token read and write all keys")                                                   \
     FLAG(ADMIN, "admin", options.token.rights.is_admin, "let the token do everything")             \
     FLAG(BACKUP, "backup", options.has_backup, "let the token make backups")                       \
+    FLAG(REPLACE, "replace", options.token.rights.replaces,                                        \
+        "take away all rights that the command does not name")                                     \
     FLAG(CERTIFICATE, "certificate", options.token.rights.is_certificate,                          \
         "grant the rights to client certificates whose common name is NAME")                       \
     FLAG(ANY_CERTIFICATE, "any-certificate", options.token.rights.is_any_certificate,              \

@@ -33,10 +33,11 @@
 #define OPTIONS_BENCH                                                                      \
     (BIT(OPTION_MODE) | BIT(OPTION_CONNECTIONS) | BIT(OPTION_SECONDS) | BIT(OPTION_KEYS) | \
      BIT(OPTION_VALUE_BYTES) | BIT(OPTION_IDEMPOTENCY) | BIT(OPTION_NO_ROUTING))
-#define OPTIONS_TOKEN_ADD                                                                 \
-    (BIT(OPTION_READ) | BIT(OPTION_WRITE) | BIT(OPTION_ADMIN) | BIT(OPTION_CERTIFICATE) | \
-     BIT(OPTION_EXPIRES) | BIT(OPTION_BACKUP) | BIT(OPTION_ANY_CERTIFICATE) |             \
-     BIT(OPTION_READ_ALL) | BIT(OPTION_WRITE_ALL))
+#define OPTIONS_RIGHTS                                                                  \
+    (BIT(OPTION_READ) | BIT(OPTION_WRITE) | BIT(OPTION_REPORT) | BIT(OPTION_READ_ALL) | \
+     BIT(OPTION_WRITE_ALL) | BIT(OPTION_BACKUP) | BIT(OPTION_ADMIN))
+#define OPTIONS_TOKEN_ADD \
+    (OPTIONS_RIGHTS | BIT(OPTION_CERTIFICATE) | BIT(OPTION_ANY_CERTIFICATE) | BIT(OPTION_EXPIRES))
 /* Every verb with sources accepts the options of all kinds, so that it can say which it takes. */
 #define OPTIONS_SOURCE                                                         \
     (BIT(OPTION_DIR) | BIT(OPTION_ARCHIVE) | OPTIONS_HISTORY | OPTIONS_POINT | \
@@ -374,10 +375,14 @@ const struct verb verbs[] = {
      "exactly the lines of the file, and has no outdated connection left",
      cli_secret_wait, 2, 2, .examples = "secret wait keys/secret"},
     {"token", "add", "NAME", "create a token with the given rights, and print it", cli_token, 2, 2,
-     .options = OPTIONS_TOKEN_ADD, .summary = "add, list, rotate and remove access tokens",
+     .options = OPTIONS_TOKEN_ADD, .summary = "add, list, change and remove access tokens",
      .examples = "token add shop --write shop/ --read config/ --expires 90d"},
     {"token", "list", "", "list all tokens and users, their roles, and the blocked names",
      cli_token, 1, 1, .examples = "token list"},
+    {"token", "set", "NAME",
+     "add rights to a token, or replace them with --replace; its text stays valid", cli_token, 2, 2,
+     .options = OPTIONS_RIGHTS | BIT(OPTION_REPLACE),
+     .examples = "token set shop --report config/"},
     {"token", "rotate", "NAME",
      "replace a token's text, and print the new one; the old text stays valid for the time given "
      "by --overlap",

@@ -445,6 +445,22 @@ void grant_to_range(const struct grant *grant, uint8_t *buffer, struct bytes *ou
 
 /* ---- rights ---- */
 
+bool token_add_rights(struct token *token, const struct token *rights)
+{
+    token->is_admin |= rights->is_admin;
+    token->has_backup |= rights->has_backup;
+    for (uint32_t i = 0; i < rights->grants_count; i++) {
+        const struct grant added = rights->grants[i];
+        uint32_t at = 0;
+        while (at < token->grants_count && !have_same_keys(token->grants[at], added)) at++;
+        if (at == TOKEN_GRANTS_MAX) return false;
+
+        if (at == token->grants_count) token->grants[token->grants_count++] = added;
+        if (added.right == RIGHT_WRITE) token->grants[at].right = RIGHT_WRITE;
+    }
+    return true;
+}
+
 /* A position among a token's own grants and those of its roles. */
 struct grant_cursor {
     const struct token *token;

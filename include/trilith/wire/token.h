@@ -163,6 +163,11 @@ void grant_to_range(const struct grant *grant, uint8_t *buffer, struct bytes *ou
 /* Returns RELEASES_PREFIX or HOSTS_PREFIX if the key begins with it, and otherwise no bytes. */
 struct bytes bookkeeping_prefix_of(struct bytes key);
 
+/* Adds the prefixes of `rights`, and its rights admin and backup. A prefix that the token already
+ * has gets the higher right. Returns false, and leaves the token partly changed, if that would have
+ * more than TOKEN_GRANTS_MAX prefixes. The token then borrows from `rights`. */
+[[nodiscard]] bool token_add_rights(struct token *token, const struct token *rights);
+
 bool token_allows_key(const struct token *token, enum right right, struct bytes key);
 bool token_allows_some_key(const struct token *token, enum right right);
 /* Returns whether the token has the right to all keys. */

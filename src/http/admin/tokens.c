@@ -1,4 +1,4 @@
-/* tokens.c - creates, lists, rotates, removes and restores tokens, and blocks names.
+/* tokens.c - creates, lists, changes, rotates, removes and restores tokens, and blocks names.
  *
  * The times of a token come from this node's wall clock. Log time would not do, because it stands
  * still while group 0 has no writes or no leader.
@@ -8,13 +8,15 @@
 
 #include <jansson.h>
 
+#define RIGHTS_SUFFIX "/rights"
 #define ROTATE_SUFFIX "/rotate"
 
 struct token_change {
     struct access_change base;
     char name[TOKEN_NAME_BYTES_MAX + 1];
     char text[TOKEN_TEXT_BYTES]; /* the secret of a new token; otherwise "" */
-    struct token token;          /* the token that is created, rotated or restored */
+    struct token token;          /* the token that is stored, or the rights that are given */
+    struct bytes before, after;  /* the rows of a token whose rights change */
     uint64_t lifetime_ms;        /* the requested time until the token expires; 0 if not given */
     uint64_t overlap_ms;         /* the overlap of a rotation */
     int status;                  /* the HTTP status of a success */
@@ -33,9 +35,9 @@ static const struct stored_token *find_present(const struct exchange *exchange)
     return token_cache_find_name(&exchange->server->tokens, bytes_of(change_of(exchange)->name));
 }
 
-static void append_string(json_t *array, const char *string)
+static void append_bytes(json_t *array, struct bytes text)
 {
-    int rc = json_array_append_new(array, json_string(string));
+    int rc = json_array_append_new(array, json_stringn((const char *)text.data, text.count));
     TL_ASSERT(rc == 0);
 }
 
@@ -48,12 +50,14 @@ static void respond_with_lagging(struct exchange *exchange, json_t *root)
     json_t *lagging = json_put_array(root, "lagging");
     for (uint32_t i = 0; i < status.members_count; i++) {
         if (access_change_lags(exchange, &status, i))
-            append_string(lagging, status.members[i].address);
+            append_bytes(lagging, bytes_of(status.members[i].address));
     }
 
     if (json_array_size(lagging) > 0 && exchange->is_unlimited) {
         admin_respond_in_progress(exchange, json_string_value(json_array_get(lagging, 0)),
-                                  "may still accept the token");
+                                  change_of(exchange)->before.count > 0
+                                      ? "may still apply the token's earlier rights"
+                                      : "may still accept the token");
         json_decref(root);
     } else {
         respond_document(exchange, change_of(exchange)->status, root);
@@ -85,6 +89,25 @@ static struct token_change *create_change(struct exchange *exchange, struct byte
     memcpy(change->name, name.data, name.count);
     exchange->audited_name = change->name;
     return change;
+}
+
+/* Returns a change like create_change(), which waits for all members if the query asks for that. */
+static struct token_change *create_awaited(struct exchange *exchange, struct bytes name,
+                                           exchange_on_resume edit)
+{
+    uint64_t until_ns;
+    if (!admin_parse_wait(exchange, NULL, &until_ns)) return NULL;
+    struct token_change *change = create_change(exchange, name, edit);
+    if (change == NULL) return NULL;
+    change->base.until_ns = until_ns;
+    exchange->is_unlimited = until_ns != 0;
+    return change;
+}
+
+static void begin_awaited(struct exchange *exchange, struct bytes name, exchange_on_resume edit)
+{
+    struct token_change *change = create_awaited(exchange, name, edit);
+    if (change != NULL) access_change_begin(exchange, &change->base);
 }
 
 static bool is_root(const struct token_change *change)
@@ -142,42 +165,47 @@ static bool parse_duration(const json_t *seconds, uint64_t least_s, uint64_t *ou
     return is_valid;
 }
 
+/* Parses the fields read, write, admin and backup. The token borrows from `root`. */
+static bool parse_rights(const json_t *root, struct token *out_token)
+{
+    *out_token = (struct token){};
+    return parse_grants(json_object_get(root, "read"), RIGHT_READ, out_token) &&
+           parse_grants(json_object_get(root, "write"), RIGHT_WRITE, out_token) &&
+           parse_flag(json_object_get(root, "admin"), &out_token->is_admin) &&
+           parse_flag(json_object_get(root, "backup"), &out_token->has_backup);
+}
+
+/* Returns whether `root` is an object with only these fields, so that a misspelled one is refused
+ * instead of being ignored. */
+static bool has_only_fields(const json_t *root, const char *const *names, size_t count)
+{
+    size_t known_count = 0;
+    for (size_t i = 0; i < count; i++) known_count += json_object_get(root, names[i]) != NULL;
+    return json_is_object(root) && known_count == json_object_size(root);
+}
+
 /* Parses the JSON of a new token, which borrows from `root`. Returns false if it is invalid. */
 static bool parse_token(const json_t *root, struct token *out_token, uint64_t *out_lifetime_ms)
 {
-    enum {
-        NAME,
-        READ,
-        WRITE,
-        ADMIN,
-        BACKUP,
-        CERTIFICATE,
-        ANY_CERTIFICATE,
-        EXPIRES_IN,
-        FIELDS_COUNT
-    };
-    static const char *const names[FIELDS_COUNT] = {
-        "name", "read", "write", "admin", "backup", "certificate", "any_certificate", "expires_in"};
-
-    /* Count the known fields, so that a misspelled one is refused instead of being ignored. */
-    const json_t *fields[FIELDS_COUNT];
-    size_t known_count = 0;
-    for (size_t i = 0; i < FIELDS_COUNT; i++) {
-        fields[i] = json_object_get(root, names[i]);
-        known_count += fields[i] != NULL;
-    }
-
-    *out_token = (struct token){};
+    static const char *const names[] = {"name",   "read",        "write",           "admin",
+                                        "backup", "certificate", "any_certificate", "expires_in"};
+    const json_t *expires_in = json_object_get(root, "expires_in");
     *out_lifetime_ms = 0;
-    return known_count == json_object_size(root) && json_is_string(fields[NAME]) &&
-           parse_grants(fields[READ], RIGHT_READ, out_token) &&
-           parse_grants(fields[WRITE], RIGHT_WRITE, out_token) &&
-           parse_flag(fields[ADMIN], &out_token->is_admin) &&
-           parse_flag(fields[BACKUP], &out_token->has_backup) &&
-           parse_flag(fields[CERTIFICATE], &out_token->is_certificate) &&
-           parse_flag(fields[ANY_CERTIFICATE], &out_token->is_any_certificate) &&
+    return has_only_fields(root, names, TL_COUNT_OF(names)) &&
+           json_is_string(json_object_get(root, "name")) && parse_rights(root, out_token) &&
+           parse_flag(json_object_get(root, "certificate"), &out_token->is_certificate) &&
+           parse_flag(json_object_get(root, "any_certificate"), &out_token->is_any_certificate) &&
            !(out_token->is_certificate && out_token->is_any_certificate) &&
-           (fields[EXPIRES_IN] == NULL || parse_duration(fields[EXPIRES_IN], 1, out_lifetime_ms));
+           (expires_in == NULL || parse_duration(expires_in, 1, out_lifetime_ms));
+}
+
+/* Copies a parsed token into the change, and its prefixes into the pool. */
+static void keep_token(struct exchange *exchange, struct token_change *change,
+                       const struct token *token)
+{
+    change->token = *token;
+    for (uint32_t i = 0; i < token->grants_count; i++)
+        change->token.grants[i].prefix = respond_copy(exchange, token->grants[i].prefix);
 }
 
 /* Lets certificates with the name root identify the token root, which may already have a row for
@@ -241,10 +269,7 @@ static void serve_create(struct exchange *exchange)
     }
 
     if (change != NULL) {
-        for (uint32_t i = 0; i < token.grants_count; i++) {
-            token.grants[i].prefix = respond_copy(exchange, token.grants[i].prefix);
-        }
-        change->token = token;
+        keep_token(exchange, change, &token);
         change->lifetime_ms = lifetime_ms;
         change->status = 201;
         access_change_begin(exchange, &change->base);
@@ -370,7 +395,7 @@ static void respond_expired(struct exchange *exchange)
     json_t *root = json_object();
     json_t *removed = json_put_array(root, "removed");
     for (size_t at = 0; at < names->count; at += strlen(names->data + at) + 1) {
-        append_string(removed, names->data + at);
+        append_bytes(removed, bytes_of(names->data + at));
     }
     respond_with_lagging(exchange, root);
 }
@@ -456,19 +481,100 @@ static void serve_rotate(struct exchange *exchange, struct bytes name)
     }
 }
 
-/* ---- DELETE /v1/tokens/NAME, and the route of rotations ---- */
+/* ---- POST and PUT /v1/tokens/NAME/rights ---- */
 
-/* Starts a change that may wait for all members, if the query asks for that. */
-static void begin_awaited(struct exchange *exchange, struct bytes name, exchange_on_resume edit)
+/* Returns the rights in a token's row as a new object. */
+static json_t *describe_rights(struct bytes row)
 {
-    uint64_t until_ns;
-    if (!admin_parse_wait(exchange, NULL, &until_ns)) return;
-    struct token_change *change = create_change(exchange, name, edit);
-    if (change == NULL) return;
-    change->base.until_ns = until_ns;
-    exchange->is_unlimited = until_ns != 0;
-    access_change_begin(exchange, &change->base);
+    struct token token;
+    enum tl_err err = token_decode(row, &token);
+    TL_ASSERT(err == TL_OK);
+
+    json_t *rights = json_object();
+    json_t *read = json_put_array(rights, "read"), *write = json_put_array(rights, "write");
+    for (const struct grant *grant = token.grants; grant < token.grants + token.grants_count;
+         grant++)
+        append_bytes(grant->right == RIGHT_READ ? read : write, grant->prefix);
+    json_put_bool(rights, "admin", token.is_admin);
+    json_put_bool(rights, "backup", token.has_backup);
+    json_t *roles = json_put_array(rights, "roles");
+    for (uint32_t i = 0; i < token.roles_count; i++) append_bytes(roles, token.roles[i].name);
+    return rights;
 }
+
+static void respond_rights(struct exchange *exchange)
+{
+    const struct token_change *change = change_of(exchange);
+    json_t *root =
+        json_pack("{s:s, s:o, s:o}", "name", change->name, "before",
+                  describe_rights(change->before), "after", describe_rights(change->after));
+    TL_ASSERT(root != NULL);
+    respond_with_lagging(exchange, root);
+}
+
+static struct bytes encode_in_pool(struct exchange *exchange, const struct token *token)
+{
+    struct buf *value = token_encode(token);
+    struct bytes copy = respond_copy(exchange, buf_bytes(value));
+    buf_release(value);
+    return copy;
+}
+
+/* Stores the token even if its rights stay the same, so that a repeated request also finds the
+ * lagging members. */
+static void change_rights(struct exchange *exchange)
+{
+    struct token_change *change = change_of(exchange);
+    const struct stored_token *present = find_present(exchange);
+    if (is_root(change) || present == NULL) {
+        respond_refusal(exchange, is_root(change) ? REFUSAL_TOKEN_ROOT : REFUSAL_NO_SUCH_TOKEN);
+        return;
+    }
+
+    struct token token = present->token;
+    if (exchange->method == METHOD_PUT) {
+        token.is_admin = token.has_backup = false;
+        token.grants_count = 0;
+    }
+    if (!token_add_rights(&token, &change->token)) {
+        respond_refusal(exchange, REFUSAL_RIGHTS_FULL);
+        return;
+    }
+
+    change->before = encode_in_pool(exchange, &present->token);
+    change->after = encode_in_pool(exchange, &token);
+    access_put(exchange, ACCESS_TOKEN, bytes_of(change->name), change->after);
+}
+
+static void serve_rights(struct exchange *exchange, struct bytes name)
+{
+    if (exchange->method != METHOD_POST && exchange->method != METHOD_PUT) {
+        respond_method(exchange, "POST, PUT");
+        return;
+    }
+    struct token_change *change = create_awaited(exchange, name, change_rights);
+    if (change == NULL) return;
+
+    static const char *const names[] = {"read", "write", "admin", "backup"};
+    json_t *root = json_parse_unique(exchange->request.body);
+    bool has_false = json_is_false(json_object_get(root, "admin")) ||
+                     json_is_false(json_object_get(root, "backup"));
+    struct token rights;
+    if (!has_only_fields(root, names, TL_COUNT_OF(names)) || !parse_rights(root, &rights)) {
+        respond_refusal(exchange, REFUSAL_RIGHTS_BODY);
+    } else if (has_false && exchange->method == METHOD_POST) {
+        respond_refusal(exchange, REFUSAL_RIGHTS_FALSE);
+    } else if (has_empty_prefix(&rights) && !exchange_has_flag(exchange, "trilith-all-keys")) {
+        respond_refusal(exchange, REFUSAL_TOKEN_ALL_KEYS);
+    } else {
+        keep_token(exchange, change, &rights);
+        change->base.on_done = respond_rights;
+        access_change_begin(exchange, &change->base);
+    }
+    json_decref(root);
+}
+
+/* ---- DELETE /v1/tokens/NAME, and the routes below that path ---- */
 
 static void remove_token(struct exchange *exchange)
 {
@@ -481,19 +587,30 @@ static void remove_token(struct exchange *exchange)
     }
 }
 
+/* Removes the suffix from the name, and returns whether the path ends with it. The suffix is sought
+ * in the encoded path, because a name may contain an escaped slash. */
+static bool cut_suffix(const struct exchange *exchange, const char *suffix, struct bytes *name)
+{
+    size_t count = strlen(suffix);
+    if (name->count < count ||
+        !text_is(bytes_skip(exchange->path, exchange->path.count - count), suffix))
+        return false;
+    name->count -= count;
+    return true;
+}
+
 void token_serve(struct exchange *exchange)
 {
     /* An error leaves the name empty, which create_change() refuses. */
     (void)exchange_parse_short_key(exchange, TOKENS_PREFIX);
     struct bytes name = exchange->key;
 
-    /* The suffix is sought in the encoded path, because a name may contain an escaped slash. */
-    size_t suffix_bytes = strlen(ROTATE_SUFFIX);
-    if (name.count >= suffix_bytes &&
-        text_is(bytes_skip(exchange->path, exchange->path.count - suffix_bytes), ROTATE_SUFFIX)) {
-        serve_rotate(exchange, bytes_make(name.data, name.count - suffix_bytes));
+    if (cut_suffix(exchange, ROTATE_SUFFIX, &name)) {
+        serve_rotate(exchange, name);
     } else if (exchange->method == METHOD_DELETE) {
         begin_awaited(exchange, name, remove_token);
+    } else if (cut_suffix(exchange, RIGHTS_SUFFIX, &name)) {
+        serve_rights(exchange, name);
     } else {
         respond_method(exchange, "DELETE");
     }

@@ -84,6 +84,13 @@ struct failure {
       "most 32 prefixes of at most 480 bytes), admin, backup, either certificate or "              \
       "any_certificate (true or false), "                                                          \
       "and expires_in (1 to 315360000 seconds)")                                                   \
+    X(REFUSAL_RIGHTS_BODY, 400, "bad_request",                                                     \
+      "the body must be a JSON object with only read and write (together at most 32 prefixes of "  \
+      "at most 480 bytes), admin and backup (true or false)")                                      \
+    X(REFUSAL_RIGHTS_FALSE, 400, "bad_request",                                                    \
+      "POST only adds rights, so admin and backup cannot be false; PUT replaces the rights")       \
+    X(REFUSAL_RIGHTS_FULL, 400, "bad_request",                                                     \
+      "the token would have more than 32 prefixes; replace some by a shorter one")                 \
     X(REFUSAL_ROTATION_BODY, 400, "bad_request",                                                   \
       "the body must be a JSON object with overlap (0 to 315360000 seconds), and optionally "      \
       "expires_in (1 to 315360000 seconds)")                                                       \

@@ -20,13 +20,6 @@
 static_assert(CLI_GRANTS_MAX == TOKEN_GRANTS_MAX, "the command line takes what a token can have");
 static_assert(CLI_TOKEN_SECONDS_MAX == TOKEN_DURATION_S_MAX, "the same limit as the node");
 
-bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix, size_t bytes)
-{
-    if (rights->grants_count == CLI_GRANTS_MAX) return false;
-    rights->grants[rights->grants_count++] = (struct cli_grant){is_write, prefix, bytes};
-    return true;
-}
-
 /* Returns whether some members have not confirmed the change, and prints them. */
 static bool report_lagging(const json_t *root, const char *effect)
 {
@@ -66,47 +59,74 @@ static json_t *send_once(const struct cli *cli, const char *method, const char *
     enum trilith_status status =
         trilith_request_once(cli->client, method, path, body, body != NULL ? strlen(body) : 0,
                              body != NULL ? headers : NULL, &response);
+    if (response.http_status == 405) {
+        *out_code = report_exit(TRILITH_ERROR,
+                                "the node at %s is too old for this command; upgrade it, or name "
+                                "an upgraded node with -e",
+                                trilith_client_endpoint(cli->client));
+        return NULL;
+    }
     return cli_parse_or_report(&response, status, report_verb(), out_code);
 }
 
-/* ---- add ---- */
+/* ---- add and set ---- */
 
-/* Returns the body of the request, which the caller frees, or NULL if a prefix is not UTF-8. */
-static char *describe_token(const struct cli *cli, const char *name)
+/* Appends a prefix to the list `field`. Returns false if the prefix is not UTF-8. */
+static bool append_prefix(json_t *root, const char *field, const char *head, struct bytes tail)
 {
-    const struct cli_rights *rights = &cli->options->token.rights;
-    json_t *root = json_pack("{s:s, s:[], s:[], s:b, s:b}", "name", name, "read", "write", "admin",
-                             rights->is_admin, "certificate", rights->is_certificate);
-    bool is_ok = root != NULL;
-    if (is_ok && cli->options->has_backup)
-        is_ok = json_object_set_new(root, "backup", json_true()) == 0;
-    if (is_ok && rights->is_any_certificate) cli_json_put(root, "any_certificate", json_true());
-    if (is_ok && cli->options->token.expires_s != 0) {
-        is_ok = json_object_set_new(root, "expires_in",
-                                    json_integer(cli->options->token.expires_s)) == 0;
-    }
-    if (is_ok && (rights->reads_all || rights->writes_all)) {
-        json_t *prefixes = json_object_get(root, rights->writes_all ? "write" : "read");
-        is_ok = json_array_append_new(prefixes, json_string("")) == 0;
-    }
+    [[gnu::cleanup(strbuf_clear)]] struct strbuf prefix = {};
+    strbuf_add(&prefix, bytes_of(head));
+    strbuf_add(&prefix, tail);
+    const char *text = prefix.count > 0 ? (const char *)prefix.data : "";
+    return json_array_append_new(json_object_get(root, field), json_stringn(text, prefix.count)) ==
+           0;
+}
+
+/* Returns the rights of the options as a new object, or NULL after it has reported an error. */
+static json_t *describe_rights(const struct cli_options *options)
+{
+    const struct cli_rights *rights = &options->token.rights;
+    [[gnu::cleanup(json_decrefp)]] json_t *root = json_pack("{s:[], s:[]}", "read", "write");
+    if (rights->is_admin) cli_json_put(root, "admin", json_true());
+    if (options->has_backup) cli_json_put(root, "backup", json_true());
+
+    bool is_ok = !(rights->reads_all || rights->writes_all) ||
+                 append_prefix(root, rights->writes_all ? "write" : "read", "", bytes_of(""));
     for (uint32_t i = 0; i < rights->grants_count && is_ok; i++) {
         const struct cli_grant *grant = &rights->grants[i];
-        is_ok = json_array_append_new(json_object_get(root, grant->is_write ? "write" : "read"),
-                                      json_stringn(grant->prefix, grant->prefix_bytes)) == 0;
+        is_ok = append_prefix(root, grant->kind == CLI_GRANT_READ ? "read" : "write",
+                              grant->kind == CLI_GRANT_REPORT ? HOSTS_PREFIX : "",
+                              bytes_make(grant->prefix, grant->prefix_bytes));
     }
-    char *body = is_ok ? json_dumps(root, JSON_COMPACT) : NULL;
-    json_decref(root);
-    return body;
+    if (is_ok) return TL_TAKE(&root);
+    (void)report_error("a prefix must be text in UTF-8");
+    return NULL;
+}
+
+/* Sends a document like send_once(). */
+static json_t *send_document(const struct cli *cli, const char *method, const char *path,
+                             const json_t *document, int *out_code)
+{
+    char *body = json_dumps(document, JSON_COMPACT);
+    if (body == NULL) abort();
+    json_t *root = send_once(cli, method, path, body, out_code);
+    free(body);
+    return root;
 }
 
 static int add(const struct cli *cli, const char *name)
 {
-    char *body = describe_token(cli, name);
-    if (body == NULL) return report_exit(TRILITH_USAGE, "a prefix must be text in UTF-8");
+    const struct cli_rights *rights = &cli->options->token.rights;
+    [[gnu::cleanup(json_decrefp)]] json_t *token = describe_rights(cli->options);
+    if (token == NULL) return TRILITH_USAGE;
+    cli_json_put(token, "name", json_string(name));
+    if (rights->is_certificate) cli_json_put(token, "certificate", json_true());
+    if (rights->is_any_certificate) cli_json_put(token, "any_certificate", json_true());
+    if (cli->options->token.expires_s != 0)
+        cli_json_put_number(token, "expires_in", cli->options->token.expires_s);
 
     int code;
-    [[gnu::cleanup(json_decrefp)]] json_t *root = send_once(cli, "POST", PATH, body, &code);
-    free(body);
+    [[gnu::cleanup(json_decrefp)]] json_t *root = send_document(cli, "POST", PATH, token, &code);
     if (code == TRILITH_UNKNOWN) {
         report_note("if `trilith token list` shows %s, remove it and add it again, because the "
                     "text of a token is shown only once",
@@ -114,7 +134,6 @@ static int add(const struct cli *cli, const char *name)
     }
     if (root == NULL) return code;
 
-    const struct cli_rights *rights = &cli->options->token.rights;
     if (cli->format == CLI_FORMAT_JSON || !(rights->is_certificate || rights->is_any_certificate)) {
         records_print_document(cli->format, root, "%s", cli_json_text(root, "token"));
     } else {
@@ -127,6 +146,37 @@ static int add(const struct cli *cli, const char *name)
     /* The exit code stays 0, so that a script keeps the only copy of the token's text. */
     (void)report_lagging(root, "refuse the token");
     return TRILITH_OK;
+}
+
+static int set(const struct cli *cli, const char *name)
+{
+    const struct cli_rights *rights = &cli->options->token.rights;
+    [[gnu::cleanup(json_decrefp)]] json_t *given = describe_rights(cli->options);
+    if (given == NULL) return TRILITH_USAGE;
+
+    char path[PATH_BYTES];
+    make_path(PATH, name, "/rights", path);
+    int code;
+    [[gnu::cleanup(json_decrefp)]] json_t *root =
+        send_document(cli, rights->replaces ? "PUT" : "POST", path, given, &code);
+    if (code == TRILITH_UNKNOWN) report_note("the rights may have changed; repeat the command");
+    if (root == NULL) return code;
+
+    const json_t *before = json_object_get(root, "before"), *after = json_object_get(root, "after");
+    if (cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(root);
+    } else {
+        cli_print_rights("Before: ", before);
+        cli_print_rights("After:  ", after);
+    }
+    if (!rights->replaces && json_equal(before, after))
+        report_note("the token already had these rights; --replace takes the others away");
+    if (rights->replaces && json_array_size(json_object_get(after, "roles")) > 0)
+        report_note("the token keeps its roles, which `etcdctl user revoke-role` takes away");
+
+    /* As with a removal, a script must learn that a member still allows too much. */
+    bool lags = report_lagging(root, "apply the earlier rights");
+    return lags && rights->replaces ? TRILITH_UNAVAILABLE : TRILITH_OK;
 }
 
 /* ---- rotate ---- */
@@ -241,6 +291,7 @@ int cli_token(struct cli *cli)
     if (cli->options->token.selects_expired) return remove_expired(cli);
     if (strcmp(action, "block") == 0) return set_blocked(cli, name, true);
     if (strcmp(action, "unblock") == 0) return set_blocked(cli, name, false);
+    if (strcmp(action, "set") == 0) return set(cli, name);
     if (strcmp(action, "rotate") == 0) return rotate(cli, name);
     return strcmp(action, "add") == 0 ? add(cli, name) : remove_token(cli, name);
 }

@@ -58,6 +58,12 @@ static void print_rights(const json_t *holder, bool is_admin, const char *if_non
     (void)puts(separator[0] == '\0' ? if_none : "");
 }
 
+void cli_print_rights(const char *label, const json_t *token)
+{
+    (void)fputs(label, stdout);
+    print_rights(token, has_flag(token, "admin"), "status only");
+}
+
 static const char *name_of(const json_t *holder)
 {
     return cli_json_text(holder, "name");
@@ -142,7 +148,7 @@ void cli_print_tokens(const json_t *root)
                      has_flag(token, "expired")
                          ? "expired"
                          : format_time(token, "expires_ms", "never", expires));
-        print_rights(token, has_flag(token, "admin"), "status only");
+        cli_print_rights("", token);
     }
 
     print_overlaps(tokens);

@@ -29,16 +29,19 @@ enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_
 struct load_settings;
 struct settings;
 
+enum cli_grant_kind { CLI_GRANT_READ, CLI_GRANT_WRITE, CLI_GRANT_REPORT };
+
 struct cli_grant {
-    bool is_write;
+    enum cli_grant_kind kind;
     const char *prefix; /* borrowed */
     size_t prefix_bytes;
 };
 
-/* The options of token add. */
+/* The options of token add and token set. */
 struct cli_rights {
     bool is_admin, is_certificate, is_any_certificate;
     bool reads_all, writes_all;
+    bool replaces; /* --replace */
     uint32_t grants_count;
     struct cli_grant grants[CLI_GRANTS_MAX];
 };
@@ -271,9 +274,6 @@ enum trilith_status cli_read_key(const struct cli *cli, const void *key, size_t 
 struct trilith_range cli_range(const struct cli *cli);
 /* Returns whether --prefix, --start, --end or --all was given. */
 bool cli_has_range(const struct cli *cli);
-
-/* Returns false if the rights have CLI_GRANTS_MAX prefixes already. */
-bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix, size_t bytes);
 
 /* ---- connect.c ---- */
 

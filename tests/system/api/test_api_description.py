@@ -62,6 +62,7 @@ RESTORE_STEPS = ", ".join(
 )
 TOKEN_CHANGES = (
     "post /v1/tokens, post /v1/tokens/{name}/rotate, delete /v1/tokens/{name}, "
+    "post /v1/tokens/{name}/rights, put /v1/tokens/{name}/rights, "
     "delete /v1/tokens, put /v1/blocked-names/{name}, delete /v1/blocked-names/{name}"
 )
 SCHEDULE_CHANGES = ", ".join(
@@ -1074,6 +1075,7 @@ def tokens(secured, isolated):
         "backup": True,
         "certificate": False,
     }
+    rights = {"read": [""], "write": ["shop/"], "admin": True, "backup": True}
     return {
         "post /v1/tokens": [
             ask(201, path, shop, secured),
@@ -1098,6 +1100,16 @@ def tokens(secured, isolated):
             ask(503, path + "/shop/rotate", {"overlap": 0}, isolated),
             *on_full_disk(ask(507, path + "/shop/rotate", {"overlap": 0}, secured)),
         ],
+        **{
+            f"{method} /v1/tokens/{{name}}/rights": [
+                ask(200, path + "/shop/rights", rights, secured, Trilith_All_Keys="true"),
+                ask(400, path + "/root/rights", {}, secured),
+                ask(404, path + "/absent/rights?wait=1&timeout=5", {}, secured),
+                ask(503, path + "/shop/rights", {}, isolated),
+                *on_full_disk(ask(507, path + "/shop/rights", {}, secured)),
+            ]
+            for method in ("post", "put")
+        },
         "put /v1/blocked-names/{name}": [
             ask(200, blocked + "/old", at=secured),
             ask(400, blocked + "/%22", at=secured),

@@ -334,6 +334,12 @@ def test_tokens_work_with_both_versions(old, new_cluster):
     by_new = add_token(first, "new")
     assert statuses(by_old, by_new) == {200}
 
+    expect(1, "is too old", [second], *root, "token", "set", "old", "--read", "k")
+    for words, status in ((["--read", "k"], 404), (["--replace"], 403)):
+        expect(0, "", [first], *root, "token", "set", "old", *words)
+        for node in c.nodes:
+            assert ask(node, bearer(by_old), "GET", "/v1/kv/k").status == status
+
     replace(c, [second], program("trilithd"))
     wait_for(lambda: all(map(is_connected, c.nodes)), 10, "the connections of all members")
     expect(0, "The upgrade is finished", c.nodes, *root, "upgrade", "finish")

@@ -500,8 +500,9 @@ def test_members_are_reached_with_the_scheme_of_the_endpoints(new_cluster):
         (["add", "x"], "remove it and add it again"),
         (["remove", "x"], "repeat the command"),
         (["rotate", "x", "--overlap", "1h"], "the new text is lost"),
+        (["set", "x", "--read", "a"], "the rights may have changed"),
     ],
-    ids=["add", "remove", "rotate"],
+    ids=["add", "remove", "rotate", "set"],
 )
 def test_a_token_command_of_unknown_outcome_is_not_repeated(words, advice):
     nodes = [Fake(lambda _, method, *__: {} if method == "GET" else None) for _ in range(2)]

@@ -115,6 +115,27 @@ Test(token, write_includes_read_and_admin_everything)
     cr_assert(token_allows_key(&token, RIGHT_WRITE, bytes_of("c")));
 }
 
+Test(token, added_rights_never_lower_a_right_or_repeat_a_prefix)
+{
+    const struct bytes a = bytes_of("a"), b = bytes_of("b"), c = bytes_of("c");
+    struct token token = {.has_backup = true,
+                          .grants_count = 2,
+                          .grants = {{RIGHT_WRITE, a, false}, {RIGHT_READ, b, false}}};
+    const struct token added = {
+        .grants_count = 3,
+        .grants = {{RIGHT_READ, a, false}, {RIGHT_WRITE, b, false}, {RIGHT_READ, c, false}}};
+    cr_assert(token_add_rights(&token, &added));
+    cr_assert(token.grants_count == 3 && token.has_backup && !token.is_admin);
+    cr_assert(token_allows_key(&token, RIGHT_WRITE, a) && token_allows_key(&token, RIGHT_WRITE, b));
+    cr_assert(token_allows_key(&token, RIGHT_READ, c) && !token_allows_key(&token, RIGHT_WRITE, c));
+
+    while (token.grants_count < TOKEN_GRANTS_MAX)
+        token.grants[token.grants_count++] = *added.grants;
+    cr_assert(token_add_rights(&token, &added));
+    const struct token further = token_of(RIGHT_READ, bytes_of("d"));
+    cr_assert_not(token_add_rights(&token, &further));
+}
+
 Test(token, equal_write_rights_cover_each_other)
 {
     const struct grant a = {RIGHT_WRITE, bytes_of("a"), false},
