@@ -219,7 +219,7 @@ static int export_cluster(struct cli *cli, const char *path)
         .cli = cli,
         .is_local =
             cli->options->consistency != NULL && strcmp(cli->options->consistency, "local") == 0,
-        .file = {.format = cli->format,
+        .file = {.cli = cli,
                  .tablets_count = document_is_sharded(survey.cluster) ? TABLETS_COUNT : 1},
         .with_leader = find_tablets_with_leader(survey.cluster),
         .survey = &survey,

@@ -207,7 +207,7 @@ int export_backup(struct cli *cli, struct source *source, const char *path)
                            KEY_BYTES_MAX);
     }
 
-    struct extraction extraction = {.file = {.format = cli->format}};
+    struct extraction extraction = {.file = {.cli = cli}};
     event_filter_set_range(&extraction.range, bytes_make(range.prefix, range.prefix_bytes),
                            bytes_make(range.start, range.start_bytes),
                            bytes_make(range.end, range.end_bytes), extraction.bound);

@@ -10,6 +10,7 @@
 #include "../backup/backup.h"
 #include "../common/report.h"
 #include "trilith/wire/lease.h"
+#include "trilith/wire/token.h"
 
 constexpr size_t END_LINE_BYTES_MAX = 512;
 
@@ -23,8 +24,20 @@ static bool write_line(struct export_file *file, const json_t *object)
     return false;
 }
 
+static bool is_left_out(const struct export_file *file, struct bytes key)
+{
+    const struct trilith_scan_options *range = &file->cli->options->scan;
+    return bookkeeping_prefix_of(key).count > 0 &&
+           !bytes_have_prefix(bytes_make(range->prefix, range->prefix_bytes), bytes_of(".trilith"));
+}
+
 bool export_file_add(struct export_file *file, const struct trilith_item *item)
 {
+    if (is_left_out(file, bytes_make(item->key, item->key_bytes))) {
+        file->bookkeeping_count++;
+        return true;
+    }
+
     [[gnu::cleanup(json_decrefp)]] json_t *line = json_object();
     cli_encode(line, "key", "key_encoding", item->key, item->key_bytes);
     cli_encode(line, "value", "encoding", item->value, item->value_bytes);
@@ -53,13 +66,22 @@ static bool write_end(struct export_file *file)
     return is_written;
 }
 
+void export_note_bookkeeping(uint64_t count)
+{
+    if (count == 0) return;
+    report_note("left out %" PRIu64 " key%s of releases and hosts under .trilith/, because "
+                "revisions are not copied; a backup keeps such keys",
+                count, count == 1 ? "" : "s");
+}
+
 static void print_summary(const struct export_file *file)
 {
     if (file->leased_count > 0) {
         report_warning("keys that have a TTL in the file instead of their lease: %" PRIu64,
                        file->leased_count);
     }
-    if (file->format == CLI_FORMAT_JSON) {
+    export_note_bookkeeping(file->bookkeeping_count);
+    if (file->cli->format == CLI_FORMAT_JSON) {
         (void)fprintf(stderr, "{\"keys\":%" PRIu64 ",\"missing_tablets\":%d}\n", file->keys_count,
                       __builtin_popcount(file->missing));
     } else {

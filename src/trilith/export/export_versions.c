@@ -52,7 +52,7 @@ static int identify_cluster(struct cli *cli, char out_id[CLI_ID_BYTES])
 
 int export_versions(struct cli *cli, const char *path)
 {
-    struct export_file file = {.format = cli->format, .tablets_count = 1};
+    struct export_file file = {.cli = cli, .tablets_count = 1};
     if (!output_file_open(&file.output, "export", path)) return TRILITH_ERROR;
 
     const struct trilith_range range = cli_range(cli);

@@ -46,6 +46,7 @@
 #include "../common/report.h"
 #include "../common/retry.h"
 #include "../cluster/cluster.h"
+#include "../export/export_file.h"
 #include "trilith/backup/backup_file.h"
 #include "trilith/base/clock.h"
 #include "trilith/base/hash.h"
@@ -53,6 +54,7 @@
 #include "trilith/client/client_pool.h"
 #include "trilith/encoding/json_reader.h"
 #include "trilith/wire/tablet.h"
+#include "trilith/wire/token.h"
 
 #define BATCH_ROWS_MAX 128u /* the most operations that every version accepts in a transaction */
 /* The JSON size limit of a batch, unless it has only one row. Every version accepts 1 MiB. */
@@ -89,7 +91,8 @@ struct import {
     bool has_sort_failed;  /* true if not all of these rows were submitted */
     const char *name;      /* the input's name, for messages */
     bool is_sharded;
-    uint64_t file_bytes; /* the input's size; 0 if unknown */
+    uint64_t file_bytes;        /* the input's size; 0 if unknown */
+    uint64_t bookkeeping_count; /* the records of releases and reports of hosts that are left out */
     _Atomic uint64_t created_count;
     _Atomic uint64_t replaced_count;
     _Atomic uint64_t equal_count;
@@ -539,10 +542,13 @@ static bool is_being_written(const struct import *import, uint64_t key_hash)
 }
 
 /* Applies --leased and --add-prefix to a row. Returns false, after it has cleared the row, if the
- * row is not to be written. */
+ * row is not to be written. The bookkeeping of releases never is, because its revisions would make
+ * a sync overlook changes of this cluster's keys. */
 static bool prepare_row(struct import *import, struct import_row *row)
 {
-    if (row->is_leased && import->cli->options->leased == CLI_LEASED_SKIP) {
+    bool is_bookkeeping = bookkeeping_prefix_of(key_of(row)).count > 0;
+    import->bookkeeping_count += is_bookkeeping;
+    if (is_bookkeeping || (row->is_leased && import->cli->options->leased == CLI_LEASED_SKIP)) {
         import_row_clear(row);
         return false;
     }
@@ -780,6 +786,7 @@ static void print_summary(const struct import *import)
                        "--etcd and restore avoid that");
     }
     warn_of("keys whose Consul flags are not imported", input->flags_count);
+    export_note_bookkeeping(import->bookkeeping_count);
 
     uint64_t count = done_count(import);
     if (import->cli->format == CLI_FORMAT_JSON) {

@@ -253,6 +253,29 @@ def test_import_replaces_values_unless_told_otherwise(cluster):
     assert node.get("e/1").body == b"new"
 
 
+def test_releases_and_hosts_are_left_out_unless_revisions_are_kept(new_cluster, tmp_path):
+    nodes = new_cluster(1).nodes
+    own = [".trilith/hosts/cfg/a", ".trilith/releases/cfg/"]
+    others = [".trilith/other", "cfg/.trilith/hosts/a"]
+    for key in own + others:
+        assert nodes[0].put(key, "1").status == 201
+    backup, snapshot = tmp_path / "backup", tmp_path / "snapshot"
+    trilith(nodes, "backup", backup)
+    for source in ([], [backup]):
+        done = trilith(nodes, "export", *source, "-")
+        assert exported_keys(done) == "".join(others) and b"left out 2 keys" in done.stderr
+        named = trilith(nodes, "export", *source, "--prefix", ".trilith/", "-")
+        assert exported_keys(named) == "".join(sorted([*own, others[0]]))
+        assert b"left out" not in named.stderr
+    trilith(nodes, "export", backup, "--format", "etcd", snapshot)
+    assert all(key.encode() in snapshot.read_bytes() for key in own)
+
+    trilith(nodes, "delete", "--prefix", ".trilith/")
+    done = trilith(nodes, "import", "-", text=named.stdout)
+    assert b"Imported 1 key:" in done.stdout and b"left out 2 keys" in done.stderr
+    assert [nodes[0].get(key).status for key in own] == [404, 404]
+
+
 def test_import_reports_each_invalid_line(cluster):
     """Checks that an import reports each line that the cluster cannot store, and imports the
     others."""
