@@ -205,11 +205,15 @@ const struct verb verbs[] = {
      cli_mirror, 2, 2, .options = BIT(OPTION_FOLLOW) | BIT(OPTION_MODE) | BIT(OPTION_ALLOW_EMPTY),
      .is_standalone = true, .runs_program = true, .summary = "keep a directory equal to a prefix",
      .examples = "mirror cfg/web/ /etc/web.d --follow -- systemctl reload web"},
-    {"exec", NULL, "PREFIX -- COMMAND...",
-     "run a command with the keys of this prefix as further environment variables", cli_exec, 1, 1,
-     .options = BIT(OPTION_ALLOW_EMPTY), .is_standalone = true, .runs_program = true,
+    {"exec", NULL, "PREFIX... -- COMMAND...",
+     "run a command with the keys of these prefixes as further environment variables; later "
+     "prefixes win",
+     cli_exec, 1, CLI_ARGS_MAX,
+     .options = BIT(OPTION_ALLOW_EMPTY) | BIT(OPTION_OVERRIDE) | BIT(OPTION_CONSISTENCY),
+     .is_standalone = true, .runs_program = true,
      .summary = "run a command with a prefix as its environment",
-     .examples = "exec env/ -- ./server"},
+     .examples = "exec env/ -- ./server\n"
+                 "exec env/base/ env/prod/ --override -- ./server"},
 
     {"lease", "grant", "", "create a lease with --ttl, and print its id", cli_lease, 1, 1,
      .options = BIT(OPTION_TTL) | BIT(OPTION_TAG) | BIT(OPTION_IDEMPOTENCY_KEY),

@@ -46,13 +46,21 @@ static bool join(char out_path[PATH_MAX], const char *first, const char *separat
     return false;
 }
 
+static bool has_fallback;
+
 void temporary_set_fallback(void)
 {
     if (variables_get("TMPDIR") != NULL || access("/tmp", W_OK) == 0) return;
 
     /* Every container has /dev/shm, but it is small and in memory. */
     const char *dir = access("/var/tmp", W_OK) == 0 ? "/var/tmp" : "/dev/shm";
-    if (access(dir, W_OK) == 0 && setenv("TMPDIR", dir, 1) != 0) abort();
+    has_fallback = access(dir, W_OK) == 0;
+    if (has_fallback && setenv("TMPDIR", dir, 1) != 0) abort();
+}
+
+bool temporary_has_fallback(void)
+{
+    return has_fallback;
 }
 
 /* ---- the files of killed runs ---- */

@@ -16,6 +16,8 @@
 /* Sets TMPDIR to a writable directory if it is not set and /tmp is not writable, as in a container
  * with a read-only root. The programs that a verb starts then find that directory too. */
 void temporary_set_fallback(void);
+/* Returns whether that function has set TMPDIR. */
+bool temporary_has_fallback(void);
 
 struct temporary_file {
     int fd;              /* the descriptor that holds the lock */

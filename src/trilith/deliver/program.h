@@ -1,7 +1,8 @@
 /* program.h - starts the user's program for exec and mirror.
  *
- * Role:       The program gets no credentials of the cluster. Of the variables that begin with
- *             TRILITH_, it inherits only TRILITH_ENDPOINTS, TRILITH_CA and TRILITH_FENCE.
+ * Role:       The program inherits no variable with credentials for the cluster, for etcd or for the
+ *             archive, nor a TMPDIR that trilith has chosen for itself. Of the variables that begin
+ *             with TRILITH_, it inherits only TRILITH_ENDPOINTS, TRILITH_CA and TRILITH_FENCE.
  * Thread:     one.
  */
 
@@ -10,11 +11,14 @@
 
 #include <stddef.h>
 
+/* Returns the value that the program would inherit for a variable, or NULL. */
+const char *program_getenv(const char *name);
+
 /* Replaces this process with the program. After a failure, prints the reason, and returns 126 or
  * 127 as a shell does.
  *
  * words      NULL-terminated
- * variables  further variables, as NAME=VALUE */
+ * variables  further variables, as NAME=VALUE, which replace inherited ones */
 int program_exec(char *const *words, char *const *variables, size_t variables_count);
 
 #endif

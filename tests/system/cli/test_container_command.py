@@ -65,6 +65,15 @@ def test_a_verb_with_a_handler_cleans_up(node):
     assert node.get("door").status == 404
 
 
+def test_a_program_does_not_inherit_the_fallback_for_tmpdir(node):
+    words = "exec", "env/", "--allow-empty", "--", "sh", "-c", "echo ${TMPDIR-unset}"
+    with container(node, *words) as process:
+        assert process.stdout.read() == "unset\n"
+    assert node.put("env/TMPDIR", "/scratch").status == 201
+    with container(node, *words) as process:
+        assert process.stdout.read() == "/scratch\n"
+
+
 def test_the_server_reaps_orphans(new_cluster):
     """Process 1 inherits two children: one has ended, and the test kills the other."""
     cluster = new_cluster(1, start=False)

@@ -27,6 +27,8 @@ def prefix(request):
 def environment_of(cluster):
     keys = cluster.keys
     credentials = {"TRILITH_TOKEN_FILE": keys.token_file, "TRILITH_SECRET_FILE": keys.secret_file}
+    others = "ETCDCTL_USER ETCDCTL_PASSWORD BACKUP_TOKEN_FILE BACKUP_SIGNING_KEY RCLONE_CONFIG_PASS"
+    credentials |= dict.fromkeys(others.split(), "secret")
     return {"PATH": os.defpath, "INHERITED": "kept", "TRILITH_CA": keys.ca_file, **credentials}
 
 
@@ -38,14 +40,66 @@ def run_exec(cluster, prefix, *words, code=0):
     return done
 
 
+def variables_of(cluster, *words):
+    lines = run_exec(cluster, *words, "--", "env", "-0").stdout.split("\0")[:-1]
+    variables = dict(line.split("=", 1) for line in lines)
+    assert len(variables) == len(lines), "a variable is repeated"
+    return variables
+
+
 def test_the_program_gets_the_values_as_text_and_no_credentials(cluster, prefix):
     values = {"TEXT": "$(id) `id` $PATH 'a' \"b\" \\n\nnext=line ", "EMPTY": "", "_n1": "007 ü"}
     commit(cluster, prefix, {**values, ".trilith-sync": "marker"})
 
-    output = run_exec(cluster, prefix, "--", "env", "-0").stdout
-    variables = dict(variable.split("=", 1) for variable in output.split("\0")[:-1])
     inherited = {"PATH": os.defpath, "INHERITED": "kept", "TRILITH_CA": cluster.keys.ca_file}
-    assert variables == values | inherited
+    assert variables_of(cluster, prefix) == values | inherited
+
+
+def test_later_prefixes_win(cluster, prefix):
+    base = {"base/A": "1", "base/B": "1", "base/INHERITED": "other", "base/ENV": "/tmp/rc"}
+    commit(cluster, prefix, base | {"prod/B": "", "prod/INHERITED": "kept", "prod/ENV": "prod"})
+    wanted = {"A": "1", "B": "", "INHERITED": "kept", "ENV": "prod"}
+    assert variables_of(cluster, prefix + "base/", prefix + "prod/").items() >= wanted.items()
+
+    done = run_exec(cluster, prefix + "prod/", prefix + "base/", "--", "true", code=1)
+    assert "base/INHERITED" in done.stderr and "--override" in done.stderr
+    done = run_exec(cluster, prefix + "prod/", prefix + "typo/", "--", "true", code=1)
+    assert "typo/ has no keys" in done.stderr
+    assert "end with a slash" in offline("exec", "a/", "b", "--", "true", code=2)
+
+
+def test_override_replaces_inherited_variables_but_no_reserved_ones(cluster, prefix):
+    commit(cluster, prefix, {"ETCDCTL_USER": "own"})
+    assert variables_of(cluster, prefix)["ETCDCTL_USER"] == "own"
+    commit(cluster, prefix, {"INHERITED": "new"})
+    assert variables_of(cluster, prefix, "--override")["INHERITED"] == "new"
+    commit(cluster, prefix, {"PATH": "/tmp"})
+    done = run_exec(cluster, prefix, "--override", "--", "true", code=1)
+    assert "controls which code runs" in done.stderr
+
+
+def test_a_half_written_state_is_not_taken(cluster, prefix):
+    commit(cluster, prefix, {"a/A": "old", "a/B-": "", "b/.trilith-sync": "unfinished"})
+    words = "exec", prefix + "a/", prefix + "b/", "--", "printenv", "A", "B"
+    options = {"env": environment_of(cluster), "text": True}
+    done = run_trilith(cluster.nodes, "--timeout", "1s", *words, **options)
+    assert (done.returncode, done.stdout) == (5, "") and "repeat the sync, or roll" in done.stderr
+
+    command = [program("trilith"), "-e", cluster.view, *LONG_TIMEOUT, *words]
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with subprocess.Popen(command, **pipes, **options) as process:
+        assert "waiting for the end of a sync" in process.stderr.readline()
+        commit(cluster, prefix, {"a/A": "new", "a/B-": None, "b/B": "1", "b/.trilith-sync": None})
+        assert process.communicate() == ("new\n1\n", "")
+
+
+def test_local_consistency_needs_no_quorum(new_cluster):
+    cluster = new_cluster(2)
+    commit(cluster, "", {"{a}/A": "1", "b/B": "2"})
+    cluster.wait_equal()
+    cluster.nodes[1].kill()
+    words = "exec", "{a}/", "b/", "--consistency", "local", "--", "printenv", "A", "B"
+    assert run_trilith(cluster.nodes[:1], *words, text=True).stdout == "1\n2\n"
 
 
 def test_the_program_replaces_the_process_and_inherits_no_connection(cluster, prefix):
@@ -103,3 +157,19 @@ def test_the_program_does_not_start_without_its_variables(cluster, prefix):
     assert "end with a slash" in offline("exec", "cfg", "--", "echo", "started", code=2)
     assert "command after -- is missing" in offline("exec", "cfg/", code=2)
     offline("--timeout", "100ms", "exec", "cfg/", "--", "echo", "started", code=5)
+
+
+@pytest.mark.tier(2)
+def test_prefixes_of_different_tablets_are_merged(new_cluster):
+    cluster = new_cluster(2, ["--replicas", "1"])
+    commit(cluster, "", {"{a}/A": "1", "{a}more/A": "2", "{b}/A": "3", "plain/A": "4"})
+    for prefixes, value in (
+        (["{a}/", "{a}more/"], "2"),
+        (["{a}/", "{b}/"], "3"),
+        (["{a}/", "plain/"], "4"),
+        (["plain/", "{a}/"], "1"),
+        (["{a}/", "{b}/", "--consistency", "local"], "3"),
+    ):
+        for node in cluster.nodes:
+            done = run_trilith([node], "exec", *prefixes, "--", "printenv", "A", text=True)
+            assert done.stdout == value + "\n", done
