@@ -35,7 +35,7 @@ static bool parse_word(struct argp_state *state, struct cli_command *command, ch
 {
     const struct verb *verb = command->verb;
     bool expects_program =
-        verb != NULL && verb->runs_program && command->cli->args_count == verb->args_max;
+        verb != NULL && verb->runs_program && command->cli->args_count >= verb->args_min;
     bool is_first_quoted = state->quoted == state->next - 1;
     if (!expects_program || (!is_first_quoted && strcmp(word, "--") != 0)) {
         return command_add_word(command, word);

@@ -64,7 +64,7 @@ static void environment_clear(struct environment *environment)
 
 /* ---- reading ---- */
 
-/* Adds a key, or replaces that of an earlier prefix. Returns false after it has printed an error. */
+/* Adds a key, or replaces that of an earlier prefix. Returns false after printing an error. */
 static bool add_variable(struct environment *environment, const char *prefix,
                          const struct prefix_item *item)
 {

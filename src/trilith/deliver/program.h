@@ -1,6 +1,6 @@
 /* program.h - starts the user's program for exec and mirror.
  *
- * Role:       The program inherits no variable with credentials for the cluster, for etcd or for the
+ * Role:       The program inherits no variable with credentials for the cluster, etcd or the
  *             archive, nor a TMPDIR that trilith has chosen for itself. Of the variables that begin
  *             with TRILITH_, it inherits only TRILITH_ENDPOINTS, TRILITH_CA and TRILITH_FENCE.
  * Thread:     one.
