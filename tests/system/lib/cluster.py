@@ -443,7 +443,7 @@ class Fake:
                 self.end_headers()
                 self.wfile.write(json.dumps(document).encode())
 
-            do_GET = do_POST = do_DELETE = serve
+            do_GET = do_POST = do_PUT = do_DELETE = serve
 
             def log_message(self, *_):
                 pass

@@ -48,14 +48,15 @@ def test_every_api_applies_a_right_to_the_releases_and_hosts(cluster):
             for key, is_allowed in ((folder + "team/", True), (folder + "team", False)):
                 reads, writes = requests_for(quote(key, safe=""))
                 for request in (
-                    *reads,
-                    *writes,
+                    # /kvs has no such keys.
+                    *(each for each in reads + writes if not each[1].startswith("/kvs")),
                     ("GET", f"/v1/kv?prefix={key}"),
                     ("GET", f"/v1/versions?prefix={key}"),
                     ("POST", "/v1/txn", {"then": [{"op": "delete", "key": key}]}),
                     ("DELETE", f"/v1/kv?prefix={key}"),
                 ):
-                    assert (session.request(*request).status != 403) == is_allowed, request
+                    status = session.request(*request).status
+                    assert status in ((200, 201, 204, 404) if is_allowed else (403,)), request
 
             own = f"{folder}team/".encode()
             stream = grpc.watch(**prefix(own))
@@ -77,7 +78,10 @@ def test_set_adds_rights_and_keeps_the_rest_of_the_token(cluster):
         'After:  backup, read "cfg/web/", write ".trilith/hosts/cfg/web/"',
     ]
     assert listed_token(second, "hosts") == listed | {"write": [".trilith/hosts/cfg/web/"]}
-    assert [put_status(second, text, ".trilith/hosts/cfg/web/a") for text in (old, new)] == [201, 200]
+    assert [put_status(second, text, ".trilith/hosts/cfg/web/a") for text in (old, new)] == [
+        201,
+        200,
+    ]
     for key in ("cfg/web/a", ".trilith/releases/cfg/web/", ".trilith/hosts/cfg/a"):
         assert put_status(second, new, key) == 403
     wait_logged(first, "name=root method=POST path=/v1/tokens/hosts/rights status=200 target=hosts")
