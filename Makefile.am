@@ -24,7 +24,8 @@ EXTRA_DIST += debian/changelog debian/control debian/copyright debian/libtrilith
     debian/libtrilith2.install debian/rules debian/source/format debian/trilith.conf debian/trilith.docs \
     debian/trilith.install debian/trilith.links debian/trilith.postinst debian/trilith.postrm debian/trilith.prerm \
     debian/trilith.service debian/trilith.sysusers debian/template-unit.sed debian/trilith.trilith-backup.service \
-    debian/trilith.trilith-backup.timer debian/archive-unit.sed debian/destination-unit.sed
+    debian/trilith.trilith-backup.timer debian/archive-unit.sed debian/destination-unit.sed \
+    debian/trilith-mirror@.service
 EXTRA_DIST += docker/partition/compose.yml docker/partition/groups.sh docker/partition/lab.sh \
     docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node \
     docker/secure/compose.yml docker/shards/compose.yml

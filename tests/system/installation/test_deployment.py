@@ -8,6 +8,7 @@ these files in containers.
 import os
 import re
 import select
+import shlex
 import signal
 import socket
 import subprocess
@@ -17,6 +18,7 @@ import pytest
 from lib.cluster import ROOT, program, wait_for
 from lib.engine import blocks_of
 from lib.kubernetes import ZONE, environment_of
+from lib.mirrors import commit, read_files, read_state
 from lib.needs import optional_module
 
 yaml = optional_module("yaml")
@@ -327,6 +329,66 @@ def test_the_recovery_pod_sees_the_data_as_a_node_does():
 
     claim = yaml.safe_load(read("deploy/kubernetes-claim.yml"))
     assert claim["spec"] == nodes["spec"]["volumeClaimTemplates"][0]["spec"]
+
+
+def test_the_sidecar_delivers_the_files_that_its_program_reads(new_cluster, tmp_path):
+    *_, nodes = yaml.safe_load_all(read("deploy/kubernetes.yml"))
+    text = read("deploy/kubernetes-mirror.yml").replace("/config", str(tmp_path))
+    pod = yaml.safe_load(text)["spec"]["template"]["spec"]
+    [sidecar], [web] = pod["initContainers"], pod["containers"]
+    [node] = nodes["spec"]["template"]["spec"]["containers"]
+    assert sidecar["securityContext"] == node["securityContext"]
+    assert sidecar["restartPolicy"] == "Always"
+    assert web["volumeMounts"] == [sidecar["volumeMounts"][0] | {"readOnly": True}]
+
+    cluster = new_cluster(1)
+    commit(cluster, "cfg/web/", {"routes.yml": "http: {}"})
+    command = [program("trilith"), "-e", cluster.view, *sidecar["command"][1:]]
+    with subprocess.Popen(command) as mirror:
+        try:
+            probe = sidecar["startupProbe"]["exec"]["command"]
+            wait_for(lambda: subprocess.call(probe) == 0, TIMEOUT, "the startup probe")
+            assert read_files(web["args"][0].partition("=")[2]) == {"routes.yml": "http: {}"}
+        finally:
+            mirror.terminate()
+
+
+def mirror_command(executable):
+    """Returns the words of the mirror's ExecStart, as systemd passes them on."""
+    unit = read("debian/trilith-mirror@.service").replace("\\\n", " ")
+    line = re.search(r"^ExecStart=(.*)", unit, re.MULTILINE)[1]
+    assert "$" not in line.replace("$$", ""), "systemd would expand the variable"
+    return shlex.split(line.replace("$$", "$").replace("/usr/bin/trilith", executable))
+
+
+def test_the_mirror_unit_passes_each_setting_as_one_word(tmp_path):
+    unit = read("debian/trilith-mirror@.service")
+    name = "trilith-mirror@web.service"
+    assert name not in run("systemd-analyze", "verify", "--man=no", write(tmp_path, name, unit))
+
+    examples = re.findall(r"^#   (\w+)=(.*)", unit, re.MULTILINE)
+    settings = {name: shlex.split(value)[0] for name, value in examples}
+    command = mirror_command('/usr/bin/printf "%s\\n"')
+    assert run(*command, env=settings | {"STATE_DIRECTORY": "/dir"}).splitlines() == [
+        *"mirror cfg/web/ /dir --follow --mode 644 --wave 2".split(),
+        *("--check", settings["MIRROR_CHECK"], "--", "/bin/sh", "-c", settings["MIRROR_COMMAND"]),
+    ]
+
+
+def test_the_mirror_unit_starts_repeatedly_in_its_state_directory(new_cluster, tmp_path):
+    cluster = new_cluster(1)
+    default = re.search(r"^Environment=(\w+)=(.*)", read("debian/trilith-mirror@.service"), re.M)
+    settings = {"TRILITH_ENDPOINTS": cluster.view, "MIRROR_PREFIX": "cfg/", default[1]: default[2]}
+    settings["STATE_DIRECTORY"] = tmp_path
+    for state in ({"a": "1"}, {"a": "2"}):
+        commit(cluster, "cfg/", state)
+        tmp_path.chmod(0o755)  # systemd does this at each start.
+        with subprocess.Popen(mirror_command(program("trilith")), env=settings) as mirror:
+            try:
+                wait_for(lambda: read_state(tmp_path) == state, TIMEOUT, "the files")
+            finally:
+                mirror.terminate()
+        assert tmp_path.stat().st_mode & 0o777 == 0o700
 
 
 def rate_unit(directory, name, text):
