@@ -723,6 +723,10 @@ bool command_check(struct cli_command *command)
     if (!check_options(command)) return false;
     if (command->verb == verb_find("token", "set") && command->given == 0)
         return refuse_with_usage(command, "a right such as --read PREFIX is missing");
+    /* Without its "--", the command of exec looks like further prefixes. */
+    if (command->verb->run == cli_exec && command->options.program == NULL &&
+        command->cli->args_count > 1)
+        command->hint = hint_find(command->verb->name, HINT_EXTRA_ARGUMENT);
     const char *mistake = check_arguments(command->verb, command->cli);
     if (mistake != NULL) return refuse_with_usage(command, mistake);
 

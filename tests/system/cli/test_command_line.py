@@ -191,7 +191,7 @@ def test_misspelled_verb_gets_a_suggestion(line, meant):
 
 def test_unknown_or_incomplete_verb_is_refused():
     assert "did you mean" not in offline("fly", code=2)
-    assert "token add|list|rotate|remove" in offline("token", code=2)
+    assert "token add|list|set|rotate|remove" in offline("token", code=2)
     assert "usage: members add ADDRESS" in offline("members", "add", code=2)
 
 

@@ -39,7 +39,7 @@ SUGGESTIONS = {
     "trilith members c": "can-stop",
     "trilith members d": "drain",
     "trilith members add ": "",
-    "trilith token ": "add list rotate remove block unblock",
+    "trilith token ": "add list set rotate remove block unblock",
     "trilith token add a --write ": "",
     "trilith get k --sec": "--secret-file",
     "trilith --ca ": "",
