@@ -20,14 +20,15 @@ bool git_is_top(const char *folder);
 bool git_is_in_work_tree(const char *path);
 
 /* Examines a folder of a work tree, but not the work trees within it. Adds nothing if Git ignores
- * the folder itself, because it then has rendered files. Returns false after it has printed an error.
+ * the folder itself, because it then has rendered files. Returns false after it has printed an
+ * error.
  *
  * ignored  gets the files and folders that Git ignores
  * lacking  gets the paths whose content the checkout lacks, each with the reason */
 bool git_examine(const char *folder, json_t *ignored, json_t *lacking);
 
-/* Appends the author of the commit that is checked out, and its hash and subject, with a mark if the
- * file or folder differs from it. Appends nothing if there is no commit. */
+/* Appends the author of the commit that is checked out, and its hash and subject, with a mark if
+ * the file or folder differs from it. Appends nothing if there is no commit. */
 void git_describe(const char *path, struct strbuf *out_author, struct strbuf *out_message);
 
 #endif

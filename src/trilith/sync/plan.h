@@ -34,8 +34,8 @@ struct sync_plan {
     uint32_t action_counts[SYNC_ACTIONS_COUNT];
     uint32_t unchanged_count;
     uint32_t skipped_count;
-    /* The keys of the markers that a release ends: all unfinished ones, and that of an older version's
-     * sync of this prefix. */
+    /* The keys of the markers that a release ends: all unfinished ones, and that of an older
+     * version's sync of this prefix. */
     struct buf **markers;
     uint32_t markers_count;
     bool is_unfinished, has_older_marker;
@@ -43,8 +43,8 @@ struct sync_plan {
     struct hash128 digest; /* the digest of the names and revisions of the scope's permanent keys */
 };
 
-/* Reads the prefix, and compares it with the sorted entries. The caller calls sync_plan_clear() in any
- * case.
+/* Reads the prefix, and compares it with the sorted entries. The caller calls sync_plan_clear() in
+ * any case.
  *
  * contests  true if the entries may claim keys of inner prefixes with an owner */
 int sync_plan_make(const struct cli *cli, struct sync_scope *scope, struct sync_entries *entries,
@@ -60,8 +60,8 @@ struct sync_state {
     struct hash128 digest;
 };
 
-/* Reads the prefix again. Returns TRILITH_CONDITION_FAILED, without a message, if it is not what the
- * plan has read, or with `is_written` what the plan has made of that. */
+/* Reads the prefix again. Returns TRILITH_CONDITION_FAILED, without a message, if it is not what
+ * the plan has read, or with `is_written` what the plan has made of that. */
 int sync_plan_verify(const struct sync_plan *plan, bool is_written, struct sync_state *out_state);
 
 /* Returns the hash of a value and its content type, which may be NULL or empty. */

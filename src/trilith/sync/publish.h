@@ -1,7 +1,7 @@
 /* publish.h - records the state that a plan has written as a release.
  *
- * Role:       The prefix is read again, and its position becomes a release only if it has exactly the
- *             planned keys. So a release contains no write that its sync has not seen.
+ * Role:       The prefix is read again, and its position becomes a release only if it has exactly
+ *             the planned keys. So a release contains no write that its sync has not seen.
  * Thread:     one.
  */
 
@@ -10,7 +10,8 @@
 
 #include "plan.h"
 
-/* What a release says about its origin. The texts are borrowed, and may be empty or be any bytes. */
+/* What a release says about its origin. The texts are borrowed, and may be empty or be any
+ * bytes. */
 struct sync_origin {
     bool is_rollback;
     struct bytes author;  /* the default is the user who runs the command */
@@ -21,8 +22,8 @@ struct sync_origin {
  * has found another state than the last sync has left. */
 bool sync_needs_release(const struct sync_plan *plan, const struct sync_origin *origin);
 
-/* Records the release, and deletes the plan's markers. `nonce` is that of sync_steps_write(). Returns
- * an exit code, and has printed the reason for a failure. */
+/* Records the release, and deletes the plan's markers. `nonce` is that of sync_steps_write().
+ * Returns an exit code, and has printed the reason for a failure. */
 int sync_publish(const struct sync_plan *plan, const struct sync_origin *origin, const char *nonce,
                  uint64_t *out_number);
 

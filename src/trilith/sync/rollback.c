@@ -40,7 +40,8 @@ static int add_entries(struct sync_entries *entries, const struct past_state *st
     return TRILITH_OK;
 }
 
-/* Drops the keys that the rollback leaves alone, so that it does not matter if their past is lost. */
+/* Drops the keys that the rollback leaves alone, so that it does not matter if their past is
+ * lost. */
 static void drop_other_keys(struct past_state *state, const struct sync_scope *scope)
 {
     uint32_t count = 0;
@@ -92,8 +93,8 @@ static void add_exclusions(struct sync_scope *scope, const struct release *relea
     }
 }
 
-/* Describes the point, which the user may have given as a relative or local time. Returns a new JSON
- * object that names the point. */
+/* Describes the point, which the user may have given as a relative or local time. Returns a new
+ * JSON object that names the point. */
 static json_t *describe_point(struct past_point point, const struct release *release,
                               struct strbuf *out_text)
 {

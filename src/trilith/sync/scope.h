@@ -16,7 +16,8 @@ struct sync_scope {
     const char *prefix;       /* borrowed */
     json_t *exclusions;       /* an array of patterns */
     struct releases releases; /* the records of the prefix, and of those within it */
-    /* An object with the inner prefixes that have an owner. The value is true if it is contested. */
+    /* An object with the inner prefixes that have an owner. The value is true if it is
+     * contested. */
     json_t *owners;
 };
 

@@ -1,10 +1,10 @@
 /* steps.c - see steps.h.
  *
  * Syncs of nested prefixes, such as cfg/ and cfg/web/, must conflict too, although the token of the
- * inner sync may have no right to the outer writer's key. So the outer sync does the work: it compares
- * that key of each folder in which it changes a key, and rewrites it if it exists. The first sync of
- * an inner prefix has no such key yet that could be rewritten. It creates the key, and then checks
- * that no outer sync has come first.
+ * inner sync may have no right to the outer writer's key. So the outer sync does the work: it
+ * compares that key of each folder in which it changes a key, and rewrites it if it exists. The
+ * first sync of an inner prefix has no such key yet that could be rewritten. It creates the key,
+ * and then checks that no outer sync has come first.
  *
  * The marker of a step lies in the deepest folder that has both its last change and the next one.
  * The changes are sorted, so exactly the half-written prefixes contain the marker.
@@ -211,8 +211,8 @@ static struct step step_make(const struct writer *writer, uint32_t first)
     step_add_change(&step, first);
     step.end = step_fill(&step, first + 1, writer->plan->changes_count, step_add_change);
 
-    /* An absent writer's key matters only against the very first sync of its folder, which is no reason
-     * to refuse a change. These conditions therefore get only the capacity that is left. */
+    /* An absent writer's key matters only against the very first sync of its folder, which is no
+     * reason to refuse a change. These conditions therefore get only the capacity that is left. */
     (void)step_fill(&step, first, step.end, step_add_absent_writers);
     step_move_marker(&step);
     return step;
@@ -290,7 +290,8 @@ static int writer_try_steps(const struct writer *writer)
     return code == TRILITH_CONDITION_FAILED ? TRILITH_OK : code;
 }
 
-/* Creates the writer's key of a prefix that can be within another, and checks the plan's state again. */
+/* Creates the writer's key of a prefix that can be within another, and checks the plan's state
+ * again. */
 static int writer_claim_inner(struct writer *writer)
 {
     const struct sync_plan *plan = writer->plan;

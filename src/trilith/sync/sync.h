@@ -15,8 +15,8 @@ bool sync_check_prefix(const char *prefix);
 /* Sorts the entries, and checks that there are any. `source` names them in messages. */
 bool sync_check_entries(const struct cli *cli, struct sync_entries *entries, const char *source);
 
-/* Shows the plan, asks, writes it, records its release, and with --wait waits for the hosts. Returns
- * the exit code of the verb.
+/* Shows the plan, asks, writes it, records its release, and with --wait waits for the hosts.
+ * Returns the exit code of the verb.
  *
  * ignored  as in struct sync_entries
  * result   the object that -o json prints, to which the function adds its fields */

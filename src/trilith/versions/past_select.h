@@ -15,8 +15,8 @@
 struct past_point {
     uint64_t time_us;
     uint64_t revision;
-    /* NULL, or the borrowed position that is the point. time_us is then a time at which the keys had
-     * that state, and is only compared with the horizon. */
+    /* NULL, or the borrowed position that is the point. time_us is then a time at which the keys
+     * had that state, and is only compared with the horizon. */
     const struct position *position;
 };
 

@@ -1,4 +1,4 @@
-/* releases.h - the record of a prefix: the last complete states that syncs and rollbacks have written.
+/* releases.h - the record of a prefix: the last states that syncs and rollbacks have written.
  *
  * Role:       A record is an ordinary key outside the prefix, with JSON as its value. The nodes
  *             apply a token's rights to the prefix to that key too.
@@ -73,8 +73,8 @@ const struct release *releases_find_change(const struct releases *releases, stru
 /* Returns the newest release whose writes a reader at this position has seen, or NULL. */
 const struct release *release_at(const struct release_record *record,
                                  const struct position *position);
-/* Returns the newest release that is no rollback, after `skipped_count` others of that kind. Returns
- * NULL if there is none, or if the record is NULL. */
+/* Returns the newest release that is no rollback, after `skipped_count` others of that kind.
+ * Returns NULL if there is none, or if the record is NULL. */
 const struct release *release_of_sync(const struct release_record *record, uint32_t skipped_count);
 
 /* Adds the member `release` to a version's row, if a release has written that version. */

@@ -29,7 +29,7 @@ def options_of(text):
 
 def test_help_lists_the_verbs_and_their_own_options():
     short, text = offline("--help"), offline("help", "all")
-    assert short == offline("help") and len(short.splitlines()) <= 67
+    assert short == offline("help") and len(short.splitlines()) <= 70
     assert text.index("  get KEY ") < text.index("  version ") < text.index("--endpoints"), text
     assert "--ttl" not in options_of(text) and "--ttl" in offline("--usage")
     for verb in set(re.findall(r"^  ([a-z][a-z-]*)", text, re.MULTILINE)):

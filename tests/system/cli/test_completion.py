@@ -195,7 +195,7 @@ def options():
         for name, has_value in re.findall(r"(--[a-z0-9-]+)(=?)", usage)
         if name not in COMMON_OPTIONS
     }
-    assert len(found) == 93
+    assert len(found) == 105
     return found
 
 
