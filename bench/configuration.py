@@ -9,6 +9,10 @@ A sync has one changed file. The time of a reload begins when one key's write is
 the command of the last mirror runs. All mirrors share this machine with the nodes, so the cell also
 has the nodes' CPU time for each mirror.
 
+With --hosts, it measures rollouts instead: 20 files go to mirrors in three waves of 1, 9 and 90
+per cent of the hosts. The time is that of `sync --wait`. With --rest, the hosts then only renew
+their reports, and the cell has what the busiest node writes to its files in a day.
+
 Run it from the build directory, or with builddir set.
 """
 
@@ -32,6 +36,8 @@ from lib.mirrors import LAYOUTS, commit
 
 VALUE_BYTES = 256
 SILENCE_S_MAX = 600
+ROLLOUT_FILES = 20
+RENEWAL_S = 20  # hosts renew their reports at the multiples of this time
 CHANGED = "0/0"  # the name of the first file
 
 
@@ -69,17 +75,24 @@ def measure_sync(cluster: Cluster, source: Path, prefix: str, rounds: int) -> st
 
 
 @contextlib.contextmanager
-def run_mirrors(cluster: Cluster, prefix: str, count: int, output: int) -> Iterator[list[int]]:
+def run_mirrors(
+    cluster: Cluster, prefix: str, count: int, output: int, has_waves: bool = False
+) -> Iterator[list[int]]:
     """Runs mirrors whose command prints the time to `output`, and yields their process ids."""
     addresses = [node.address for node in cluster.nodes]
     with contextlib.ExitStack() as stack:
-        parent = stack.enter_context(tempfile.TemporaryDirectory(dir=cluster.dir))
+        # Real hosts do not share the nodes' disk, whose speed would dominate a rollout.
+        place = "/dev/shm" if has_waves else cluster.dir
+        parent = stack.enter_context(tempfile.TemporaryDirectory(dir=place))
         pids = []
         for number in range(count):
             first = number % len(addresses)
             endpoints = ",".join(addresses[first:] + addresses[:first])
             command = [program("trilith"), "-e", endpoints, "--timeout", f"{SILENCE_S_MAX}s"]
-            command += ["mirror", prefix, f"{parent}/{number}", "--follow", "--", "date", "+%s.%N"]
+            command += ["mirror", prefix, f"{parent}/{number}", "--follow"]
+            if has_waves:
+                command += ["--wave", str(1 + (number >= count / 100) + (number >= count / 10))]
+            command += ["--", "date", "+%s.%N"]
             process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=output)
             stack.enter_context(process)
             stack.callback(process.kill)
@@ -132,10 +145,60 @@ def measure_reload(cluster: Cluster, prefix: str, mirrors: int, rounds: int) -> 
     return f"{cell}; nodes {statistics.median(costs_us) / 1000:,.1f} ms"
 
 
+def written_bytes(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/io").read_text().split("\nwrite_bytes:")[1].split()[0])
+
+
+def measure_rest(nodes: list[int], periods: int) -> str:
+    """Measures whole periods of renewals, from the middle between two of them."""
+    time.sleep(RENEWAL_S - (time.time() + RENEWAL_S / 2) % RENEWAL_S)
+    before, used_us = [written_bytes(pid) for pid in nodes], cpu_us(nodes)
+    seconds = periods * RENEWAL_S
+    time.sleep(seconds)
+    most = max(written_bytes(pid) - first for pid, first in zip(nodes, before, strict=True))
+    cost_ms = (cpu_us(nodes) - used_us) / 1000 / seconds
+    return f"{most / seconds * 86400 / 1e9:,.2f} GB a day; nodes {cost_ms:,.1f} ms a second"
+
+
+def measure_rollout(layout: str, hosts: int, args: argparse.Namespace) -> dict[str, str]:
+    prefix = LAYOUTS[layout][1]
+    ours, theirs = os.pipe()
+    with make_cluster(layout) as cluster:
+        nodes = [node.process.pid for node in cluster.nodes]
+        source = fill(cluster, prefix, ROLLOUT_FILES)
+        with run_mirrors(cluster, prefix, hosts, theirs, has_waves=True):
+            await_reloads(ours, hosts)
+            sync(cluster, source, prefix, "--wait")
+            seconds, costs_us = [], []
+            for number in range(args.rounds):
+                (source / CHANGED).write_text(f"rollout {number}".ljust(VALUE_BYTES))
+                used_us = cpu_us(nodes)
+                seconds.append(sync(cluster, source, prefix, "--wait")[0])
+                costs_us.append(cpu_us(nodes) - used_us)
+                await_reloads(ours, hosts)
+            cells = {
+                f"rollout, {hosts:,} hosts": f"{statistics.median(seconds):,.1f} s; "
+                f"nodes {statistics.median(costs_us) / 1000:,.0f} ms"
+            }
+            if args.rest:
+                cells[f"reports, {hosts:,} hosts"] = measure_rest(nodes, args.rest)
+    os.close(ours)
+    os.close(theirs)
+    return cells
+
+
+def make_cluster(layout: str) -> Cluster:
+    return Cluster(6, ["--shards", "2"]) if LAYOUTS[layout][0] else Cluster(3)
+
+
 def measure(layout: str, args: argparse.Namespace) -> dict[str, str]:
-    has_shards, root = LAYOUTS[layout]
+    if args.hosts:
+        tables = [measure_rollout(layout, hosts, args) for hosts in args.hosts]
+        return {name: cell for table in tables for name, cell in table.items()}
+
+    root = LAYOUTS[layout][1]
     syncs, reloads = {}, {}
-    with Cluster(6, ["--shards", "2"]) if has_shards else Cluster(3) as cluster:
+    with make_cluster(layout) as cluster:
         for files in args.files:
             prefix = f"{root}{files}/"
             source = fill(cluster, prefix, files)
@@ -157,6 +220,10 @@ def main() -> None:
         nargs="+",
         default=[1, 100, 1000],
         help="the numbers of mirrors for the first number of files; the others get one mirror",
+    )
+    parser.add_argument("--hosts", type=int, nargs="+", help="the sizes of rollouts")
+    parser.add_argument(
+        "--rest", type=int, default=0, help="the periods of 20 s for which reports are measured"
     )
     parser.add_argument("--layouts", nargs="+", choices=list(LAYOUTS), default=list(LAYOUTS))
     parser.add_argument("--rounds", type=int, default=5)

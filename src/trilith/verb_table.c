@@ -200,11 +200,17 @@ const struct verb verbs[] = {
      .summary = "return a prefix to an earlier release",
      .examples = "rollback cfg/\n"
                  "rollback cfg/ --to 12 --yes --wait"},
+    {"hosts", NULL, "PREFIX",
+     "list the mirrors that report, and whether they have the present state", cli_hosts, 1, 1,
+     .summary = "show which hosts have applied a release", .examples = "hosts cfg/"},
     {"mirror", NULL, "PREFIX DIR [-- COMMAND...]",
      "write the keys with this prefix to DIR/current, and run a command after each change",
-     cli_mirror, 2, 2, .options = BIT(OPTION_FOLLOW) | BIT(OPTION_MODE) | BIT(OPTION_ALLOW_EMPTY),
+     cli_mirror, 2, 2,
+     .options = BIT(OPTION_FOLLOW) | BIT(OPTION_MODE) | BIT(OPTION_ALLOW_EMPTY) |
+                BIT(OPTION_CHECK) | BIT(OPTION_WAVE),
      .is_standalone = true, .runs_program = true, .summary = "keep a directory equal to a prefix",
-     .examples = "mirror cfg/web/ /etc/web.d --follow -- systemctl reload web"},
+     .examples = "mirror cfg/web/ /etc/web.d --follow -- systemctl reload web\n"
+                 "mirror cfg/web/ web.d --follow --wave 2 --check ./check -- ./reload"},
     {"exec", NULL, "PREFIX... -- COMMAND...",
      "run a command with the keys of these prefixes as further environment variables; later "
      "prefixes win",

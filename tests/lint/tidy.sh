@@ -11,7 +11,7 @@ sources=$(find src include tests bench -name '*.[ch]' | sort)
 node_folders="rules host peers requests fetch outbox replica snapshot maintenance leadership cluster"
 http_folders="syntax exchange status overview kv admin compat etcd router protocol"
 store_folders="env log memtable table view"
-trilith_folders="load common literal keys cluster admin catalog archive source backup archiver versions export import sync deliver shell"
+trilith_folders="load common literal keys cluster admin catalog archive source backup archiver versions export import fleet sync deliver shell"
 
 # Checks that no subfolder of a source layer includes or calls a subfolder that is later in the dependency order.
 # Includes alone would not show this, because a layer's public header declares the functions of all its subfolders.

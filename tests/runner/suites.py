@@ -312,6 +312,7 @@ LONG = [
     large("redo", "-k all_nodes", cuts=25),
     large("repair", "-k flipped", flips=100),
     large("resharding", "-k nothing_is_lost", kills=15),
+    large("rollout_faults", rounds=8, shards=2),
     large("slow_flush", "-k follower", seconds=60),
     large("snapshot", rows=400_000, kills=6, rate=0),
     large("sweeps", "-k power_cuts", cuts=10),

@@ -217,6 +217,7 @@ int cli_versions_purge(struct cli *cli);
 int cli_sync(struct cli *cli);
 int cli_releases(struct cli *cli);
 int cli_rollback(struct cli *cli);
+int cli_hosts(struct cli *cli);
 int cli_mirror(struct cli *cli);
 int cli_exec(struct cli *cli);
 int cli_du(struct cli *cli);

@@ -2,7 +2,7 @@
  *
  * Invariants:
  *   1. The link `current` names only a generation that is complete and flushed.
- *   2. A generation with a higher number than the current one is incomplete, and is never reused.
+ *   2. A generation above `highest` may be incomplete, and is removed before its number is used.
  *   3. The prefix is recorded before any generation exists, so no foreign file is ever removed.
  */
 
@@ -15,13 +15,16 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "generation.h"
+#include "plain_files.h"
 #include "trilith/base/alloc.h"
+#include "trilith/base/clock.h"
 #include "trilith/base/decimal.h"
 #include "trilith/base/directory.h"
 #include "trilith/base/file.h"
 
 #define CURRENT "current"
+#define FILES "files"
+#define REJECTED ".trilith-rejected"
 #define RELOADED ".trilith-reloaded"
 #define PREFIX_RECORD ".trilith-prefix"
 #define CLUSTER_RECORD ".trilith-cluster"
@@ -117,12 +120,13 @@ static bool open_directory(struct mirror_dir *dir, const char *path, struct stat
  * such as `current` is a foreign file. */
 static bool is_own_entry(const struct mirror_dir *dir, const char *name, bool is_claimed)
 {
-    static const char *const names[] = {".", "..",           LOCK,     NEW,
-                                        OLD, CLUSTER_RECORD, RELOADED, PREFIX_RECORD};
+    static const char *const names[] = {".",      "..",     LOCK,         NEW, OLD, CLUSTER_RECORD,
+                                        RELOADED, REJECTED, PREFIX_RECORD};
     for (size_t i = 0; i < TL_COUNT_OF(names); i++) {
         if (strcmp(name, names[i]) == 0) return true;
     }
     if (!is_claimed) return false;
+    if (strcmp(name, FILES) == 0) return true;
     return (strcmp(name, CURRENT) == 0 ? read_number(dir, name) : number_of(name)) != 0;
 }
 
@@ -164,6 +168,56 @@ static bool lock_directory(struct mirror_dir *dir, struct strbuf *out_error)
     return false;
 }
 
+/* Reads the links, and takes the highest generation below the current one for the previous. */
+static void find_generations(struct mirror_dir *dir)
+{
+    dir->current = read_number(dir, CURRENT);
+    dir->reloaded = read_number(dir, RELOADED);
+    dir->highest = TL_MAX(TL_MAX(dir->current, dir->reloaded), read_number(dir, REJECTED));
+
+    DIR *listing = opendir(dir->path);
+    if (listing == NULL) return;
+    for (const struct dirent *entry; (entry = readdir(listing)) != NULL;) {
+        unsigned long long number = number_of(entry->d_name);
+        if (number < dir->current) dir->previous = TL_MAX(dir->previous, number);
+    }
+    (void)closedir(listing);
+}
+
+/* Returns whether other users may read the current generation. The directory's own mode does not
+ * tell that, because systemd resets it at each start of a unit with StateDirectory=. */
+static bool is_shared(const struct mirror_dir *dir, const struct stat *dir_status)
+{
+    struct stat status;
+    return dir->current != 0 && fstatat(dir->fd, CURRENT, &status, 0) == 0 &&
+           (dir_status->st_mode & status.st_mode & (S_IRWXG | S_IRWXO)) != 0;
+}
+
+/* Gives the directory the mode of the folders, so that a narrower one also hides the previous
+ * generation. */
+static bool set_mode(const struct mirror_dir *dir, const struct stat *status,
+                     struct strbuf *out_error)
+{
+    const mode_t mode = generation_folder_mode(dir->mode) | (status->st_mode & S_ISGID);
+    if ((status->st_mode & ALLPERMS) == mode) return true;
+
+    /* For a user outside the group, chmod() silently clears the set-group-ID bit. */
+    bool may_keep_bit =
+        geteuid() == 0 || getegid() == status->st_gid || group_member(status->st_gid);
+    if ((mode & S_ISGID) == 0 || may_keep_bit) {
+        struct stat changed;
+        if (fchmod(dir->fd, mode) != 0 || fstat(dir->fd, &changed) != 0)
+            return check(dir, "", errno, out_error);
+        if ((mode & S_ISGID) == (changed.st_mode & S_ISGID)) return true;
+    }
+    strbuf_printf(
+        out_error,
+        "%s needs the mode %o, which this user cannot set without losing the set-group-ID "
+        "bit; run `chmod %o %s` as root, or add the user to the directory's group",
+        dir->path, mode, mode, dir->path);
+    return false;
+}
+
 bool mirror_dir_open(struct mirror_dir *dir, const char *path, struct strbuf *out_error)
 {
     dir->fd = dir->lock_fd = -1;
@@ -175,12 +229,10 @@ bool mirror_dir_open(struct mirror_dir *dir, const char *path, struct strbuf *ou
     if (!check_contents(dir, out_error) || !lock_directory(dir, out_error) ||
         !check_contents(dir, out_error))
         return false;
-    dir->current = read_number(dir, CURRENT);
-    dir->reloaded = read_number(dir, RELOADED);
+    find_generations(dir);
 
     /* A run by hand must not lock out the service of a mirror that usually has --mode. */
-    bool is_shared = dir->current != 0 && (status.st_mode & (S_IRWXG | S_IRWXO)) != 0;
-    if (dir->mode == 0 && is_shared) {
+    if (dir->mode == 0 && is_shared(dir, &status)) {
         strbuf_printf(out_error,
                       "other users may read %s; give the same --mode as before, or --mode 600 to "
                       "make it private",
@@ -188,11 +240,7 @@ bool mirror_dir_open(struct mirror_dir *dir, const char *path, struct strbuf *ou
         return false;
     }
     if (dir->mode == 0) dir->mode = S_IRUSR | S_IWUSR;
-
-    /* A narrower mode thus also hides the previous generation. */
-    mode_t mode = generation_folder_mode(dir->mode) | (status.st_mode & S_ISGID);
-    if ((status.st_mode & ALLPERMS) == mode) return true;
-    return check(dir, "", fchmod(dir->fd, mode) == 0 ? 0 : errno, out_error);
+    return set_mode(dir, &status, out_error);
 }
 
 void mirror_dir_close(struct mirror_dir *dir)
@@ -210,13 +258,18 @@ bool mirror_dir_is_in_place(const struct mirror_dir *dir)
            named.st_ino == held.st_ino;
 }
 
-/* ---- generations ---- */
+/* ---- the cluster ---- */
+
+int mirror_dir_read_cluster(const struct mirror_dir *dir, char out_cluster[PATH_MAX])
+{
+    return read_link(dir, CLUSTER_RECORD, out_cluster);
+}
 
 bool mirror_dir_check_cluster(const struct mirror_dir *dir, const char *cluster,
                               struct strbuf *out_error)
 {
     char recorded[PATH_MAX];
-    int error = read_link(dir, CLUSTER_RECORD, recorded);
+    int error = mirror_dir_read_cluster(dir, recorded);
     if (error == ENOENT || (error == 0 && strcmp(recorded, cluster) == 0)) return true;
     if (error != 0) return check(dir, CLUSTER_RECORD, error, out_error);
     strbuf_printf(out_error,
@@ -225,6 +278,16 @@ bool mirror_dir_check_cluster(const struct mirror_dir *dir, const char *cluster,
                   recorded, cluster, dir->path);
     return false;
 }
+
+bool mirror_dir_claim(struct mirror_dir *dir, const char *cluster, struct strbuf *out_error)
+{
+    dir->current = read_number(dir, CURRENT); /* The user may have changed the link. */
+    dir->highest = TL_MAX(dir->highest, dir->current);
+    return write_link(dir, PREFIX_RECORD, dir->prefix, out_error) &&
+           write_link(dir, CLUSTER_RECORD, cluster, out_error);
+}
+
+/* ---- generations ---- */
 
 /* Removes a generation, if it exists. It first loses its name, so that a slow reader that opens
  * paths gets errors instead of a part of the files. */
@@ -235,51 +298,107 @@ static void remove_generation(const struct mirror_dir *dir, const char *name)
     if (path_join(path, dir->path, is_renamed ? OLD : name)) cli_remove_tree(path);
 }
 
-/* Builds a generation, and switches to it. */
-static bool add_generation(struct mirror_dir *dir, int old_fd, const struct tree *tree,
-                           struct strbuf *out_error)
+enum generation_match mirror_dir_compare(struct mirror_dir *dir, const struct tree *tree,
+                                         const json_t *expiring)
 {
-    struct name name = name_of(TL_MAX(dir->current, dir->reloaded) + 1);
-    remove_generation(dir, name.text); /* A crash may have left it. */
+    dir->equal_count = 0;
+    int fd = generation_open(dir->fd, name_of(dir->current).text);
+    if (fd < 0) return GENERATION_DIFFERS;
+    enum generation_match match =
+        generation_compare(fd, tree, dir->mode, expiring, &dir->equal_count);
+    (void)close(fd);
+    return match;
+}
 
+void mirror_dir_discard(const struct mirror_dir *dir)
+{
+    remove_generation(dir, name_of(dir->highest + 1).text);
+}
+
+bool mirror_dir_build(const struct mirror_dir *dir, const struct tree *tree,
+                      struct strbuf *out_error)
+{
+    mirror_dir_discard(dir); /* A crash may have left it. */
+
+    const struct name name = name_of(dir->highest + 1);
     const char *path;
-    int error = generation_write(dir->fd, name.text, old_fd, tree, dir->mode, &path);
+    int old_fd = generation_open(dir->fd, name_of(dir->current).text);
+    int error =
+        generation_write(dir->fd, name.text, old_fd, dir->equal_count, tree, dir->mode, &path);
+    if (old_fd >= 0) (void)close(old_fd);
     if (error == 0) error = directory_flush_fd(dir->fd);
-    if (error != 0) {
-        strbuf_printf(out_error, "%s/%s/%s cannot be written: %s", dir->path, name.text, path,
-                      strerror(error));
-        remove_generation(dir, name.text); /* It may have filled the disk. */
-        return false;
-    }
+    if (error == 0) return true;
 
+    strbuf_printf(out_error, "%s/%s/%s cannot be written: %s", dir->path, name.text, path,
+                  strerror(error));
+    mirror_dir_discard(dir); /* It may have filled the disk. */
+    return false;
+}
+
+static bool switch_to(struct mirror_dir *dir, unsigned long long number, struct strbuf *out_error)
+{
     /* The link has changed even after an error, if only its flush has failed. */
-    bool is_ok = write_link(dir, CURRENT, name.text, out_error);
-    dir->current = read_number(dir, CURRENT);
+    bool is_ok = write_link(dir, CURRENT, name_of(number).text, out_error);
+    if (read_number(dir, CURRENT) != number) return is_ok;
+    dir->previous = dir->current;
+    dir->current = number;
+    dir->highest = TL_MAX(dir->highest, number);
     return is_ok;
 }
 
-bool mirror_dir_publish(struct mirror_dir *dir, const struct tree *tree, const char *cluster,
-                        struct strbuf *out_error)
+bool mirror_dir_switch(struct mirror_dir *dir, struct strbuf *out_error)
 {
-    if (!write_link(dir, PREFIX_RECORD, dir->prefix, out_error) ||
-        !write_link(dir, CLUSTER_RECORD, cluster, out_error))
-        return false;
+    return switch_to(dir, dir->highest + 1, out_error);
+}
 
-    dir->current = read_number(dir, CURRENT);
-    int old_fd = generation_open(dir->fd, name_of(dir->current).text);
-    bool is_equal = old_fd >= 0 && generation_is_equal(old_fd, tree, dir->mode);
-    bool is_ok = is_equal || add_generation(dir, old_fd, tree, out_error);
-    if (old_fd >= 0) (void)close(old_fd);
-    return is_ok;
+bool mirror_dir_can_switch_back(const struct mirror_dir *dir)
+{
+    return dir->reloaded != 0 && dir->reloaded != dir->current &&
+           faccessat(dir->fd, name_of(dir->reloaded).text, F_OK, 0) == 0;
+}
+
+bool mirror_dir_switch_back(struct mirror_dir *dir, struct strbuf *out_error)
+{
+    return write_link(dir, REJECTED, name_of(dir->current).text, out_error) &&
+           switch_to(dir, dir->reloaded, out_error);
+}
+
+/* ---- after a switch ---- */
+
+bool mirror_dir_update_files(const struct mirror_dir *dir, struct strbuf *out_error)
+{
+    int error = plain_files_update(dir->fd, FILES, name_of(dir->current).text, NEW);
+    return check(dir, FILES, error, out_error);
 }
 
 bool mirror_dir_record_reload(struct mirror_dir *dir, struct strbuf *out_error)
 {
     dir->reloaded = dir->current;
-    return write_link(dir, RELOADED, name_of(dir->current).text, out_error);
+    if (!write_link(dir, RELOADED, name_of(dir->current).text, out_error)) return false;
+    (void)unlinkat(dir->fd, REJECTED, 0); /* If it stays, the command only runs once more. */
+    return true;
 }
 
-void mirror_dir_prune(const struct mirror_dir *dir, unsigned long long spared)
+bool mirror_dir_is_reloaded(const struct mirror_dir *dir)
+{
+    return dir->current == dir->reloaded && read_number(dir, REJECTED) == 0;
+}
+
+bool mirror_dir_has_rested(const struct mirror_dir *dir)
+{
+    static const char *const links[] = {CURRENT, RELOADED};
+    const int64_t rested_s =
+        (int64_t)(clock_wall_ns() / 1'000'000 - MIRROR_PREVIOUS_KEPT_MS) / 1000;
+    for (size_t i = 0; i < TL_COUNT_OF(links); i++) {
+        struct stat status;
+        if (fstatat(dir->fd, links[i], &status, AT_SYMLINK_NOFOLLOW) == 0 &&
+            status.st_mtime >= rested_s)
+            return false;
+    }
+    return true;
+}
+
+void mirror_dir_prune(const struct mirror_dir *dir, unsigned long long spared, bool keeps_previous)
 {
     DIR *listing = dir->current != 0 ? opendir(dir->path) : NULL;
     if (listing == NULL) return;
@@ -287,7 +406,8 @@ void mirror_dir_prune(const struct mirror_dir *dir, unsigned long long spared)
     remove_generation(dir, OLD);
     for (const struct dirent *entry; (entry = readdir(listing)) != NULL;) {
         unsigned long long number = number_of(entry->d_name);
-        bool is_kept = number == dir->current || number == dir->current - 1 || number == spared;
+        bool is_kept = number == dir->current || number == spared ||
+                       (keeps_previous && number == dir->previous);
         if (number != 0 && !is_kept) remove_generation(dir, entry->d_name);
     }
     (void)closedir(listing);

@@ -4,27 +4,41 @@
 
 #include <limits.h>
 
+#include "../fleet/host_keys.h"
 #include "trilith/base/alloc.h"
+
+static json_t *create_table(void)
+{
+    json_t *table = json_object();
+    TL_ASSERT(table != NULL);
+    return table;
+}
 
 void tree_init(struct tree *out_tree, const char *prefix, size_t path_bytes_max)
 {
     *out_tree = (struct tree){.prefix = prefix,
                               .path_bytes_max = path_bytes_max,
-                              .files = json_object(),
-                              .folders = json_object(),
-                              .refused = json_object(),
-                              .permanent = json_object()};
-    TL_ASSERT(out_tree->files != NULL && out_tree->folders != NULL && out_tree->refused != NULL &&
-              out_tree->permanent != NULL);
+                              .files = create_table(),
+                              .folders = create_table(),
+                              .refused = create_table(),
+                              .executables = create_table(),
+                              .expiring = create_table(),
+                              .undescribed = create_table(),
+                              .unfinished = create_table(),
+                              .terms = create_table(),
+                              .digest = STATE_DIGEST_EMPTY};
 }
 
 void tree_deinit(struct tree *tree)
 {
-    json_decref(TL_TAKE(&tree->files));
-    json_decref(TL_TAKE(&tree->folders));
-    json_decref(TL_TAKE(&tree->refused));
-    json_decref(TL_TAKE(&tree->permanent));
+    json_t *const tables[] = {tree->files,       tree->folders,  tree->refused,
+                              tree->executables, tree->expiring, tree->undescribed,
+                              tree->unfinished,  tree->terms};
+    for (size_t i = 0; i < TL_COUNT_OF(tables); i++) json_decref(tables[i]);
+    *tree = (struct tree){};
 }
+
+/* ---- changing ---- */
 
 /* Sets an entry. Unlike cli_json_put(), it never omits the entry, and accepts any bytes. */
 static void set_entry(json_t *table, const char *name, struct bytes value)
@@ -34,14 +48,56 @@ static void set_entry(json_t *table, const char *name, struct bytes value)
     TL_ASSERT(rc == 0);
 }
 
-void tree_apply(struct tree *tree, const struct prefix_item *item)
+/* Returns the text of a name, which jansson refuses if it is NULL. */
+static const char *text_of(struct bytes name)
 {
+    return name.count > 0 ? (const char *)name.data : "";
+}
+
+/* Sets the entry of any name, and takes ownership of the value. NULL deletes the entry. */
+static void set_or_delete(json_t *table, struct bytes name, json_t *value)
+{
+    if (value != NULL) {
+        int rc = json_object_setn_new_nocheck(table, text_of(name), name.count, value);
+        TL_ASSERT(rc == 0);
+    } else if (json_object_size(table) > 0) {
+        (void)json_object_deln(table, text_of(name), name.count);
+    }
+}
+
+static void set_member(json_t *table, struct bytes name, bool is_member)
+{
+    set_or_delete(table, name, is_member ? json_true() : NULL);
+}
+
+static uint64_t term_of(const struct tree *tree, struct bytes name)
+{
+    return (uint64_t)json_integer_value(json_object_getn(tree->terms, text_of(name), name.count));
+}
+
+static void set_properties(struct tree *tree, const struct prefix_item *item)
+{
+    const char *type = item->content_type;
+    set_member(tree->executables, item->name,
+               type != NULL && strcmp(type, PREFIX_EXECUTABLE_TYPE) == 0);
+    set_member(tree->expiring, item->name, item->is_expiring);
+}
+
+/* Applies a key that is no marker, and has no term in the digest. Returns whether it is a file. */
+static bool set_key(struct tree *tree, const struct prefix_item *item)
+{
+    const uint64_t term = item->is_deleted ? 0 : state_digest_term(item->name, item->revision);
+    tree->digest += term;
+    set_or_delete(tree->terms, item->name,
+                  item->is_deleted ? NULL : json_integer((json_int_t)term));
+
     const char *obstacle = item->name.count > tree->path_bytes_max ? "its path would be too long"
                                                                    : prefix_check_path(item->name);
     json_t *table = obstacle == NULL ? tree->files : tree->refused;
     struct strbuf name = {};
     if (obstacle == NULL) {
         strbuf_add(&name, item->name);
+        set_properties(tree, item);
     } else {
         prefix_quote_key(tree->prefix, item->name, &name);
     }
@@ -53,13 +109,49 @@ void tree_apply(struct tree *tree, const struct prefix_item *item)
     } else {
         set_entry(table, (char *)name.data, obstacle == NULL ? item->value : bytes_of(obstacle));
     }
-    if (is_absent || item->is_expiring) {
-        (void)json_object_del(tree->permanent, (char *)name.data);
-    } else {
-        int rc = json_object_set_new_nocheck(tree->permanent, (char *)name.data, json_true());
-        TL_ASSERT(rc == 0);
-    }
     strbuf_clear(&name);
+    return obstacle == NULL && !is_absent;
+}
+
+void tree_add(struct tree *tree, const struct prefix_item *item)
+{
+    if (prefix_is_marker(item->name)) {
+        set_member(tree->unfinished, item->name, prefix_is_unfinished(item));
+    } else {
+        (void)set_key(tree, item);
+    }
+}
+
+bool tree_apply_event(struct tree *tree, const struct prefix_item *item)
+{
+    if (prefix_is_marker(item->name)) {
+        const size_t count = json_object_size(tree->unfinished);
+        tree_add(tree, item);
+        return json_object_size(tree->unfinished) != count;
+    }
+    tree->digest -= term_of(tree, item->name);
+    set_member(tree->undescribed, item->name, set_key(tree, item));
+    return true;
+}
+
+void tree_describe(struct tree *tree, const struct prefix_item *item)
+{
+    if (json_object_getn(tree->files, text_of(item->name), item->name.count) != NULL)
+        set_properties(tree, item);
+}
+
+/* ---- judging ---- */
+
+uint64_t tree_permanent_digest(const struct tree *tree)
+{
+    uint64_t digest = tree->digest;
+    const char *path;
+    json_t *unused;
+    json_object_foreach(tree->expiring, path, unused)
+    {
+        digest -= term_of(tree, bytes_of(path));
+    }
+    return digest;
 }
 
 /* Adds the folders of a file. Returns false if one of them has the path of another file. */

@@ -101,11 +101,16 @@ bool prefix_next(struct cursor *cursor, struct prefix_item *out_item)
     /* The library's message recommends independent pages, which these verbs must not use. */
     if (!has_item && strcmp(cursor->response.code, "compacted") == 0)
         return fail(cursor, "the keys changed too fast to be read as one state; try again");
+    /* The request is valid, so only its novelty can make a node refuse a parameter. */
+    if (!has_item && strcmp(cursor->response.code, "bad_request") == 0 &&
+        strstr(cursor->response.message, " is unknown") != NULL)
+        return fail(cursor, "this node is too old for the command; upgrade all nodes");
     if (!has_item) return false;
 
     const struct bytes key = bytes_make(item->key, item->key_bytes);
     const struct bytes prefix = bytes_make(cursor->options.prefix, cursor->options.prefix_bytes);
-    if (item->value == NULL || !bytes_have_prefix(key, prefix))
+    bool needs_value = !cursor->options.keys_only && cursor->delimiter.data == NULL;
+    if ((item->value == NULL && needs_value) || !bytes_have_prefix(key, prefix))
         return fail(cursor, "the response is not a page of the prefix's keys");
     *out_item = (struct prefix_item){.name = bytes_skip(key, prefix.count),
                                      .value = bytes_make(item->value, item->value_bytes),

@@ -25,7 +25,7 @@ struct prefix_item {
     struct bytes value;
     const char *content_type; /* NULL if the value has none */
     uint64_t revision;
-    bool is_expiring; /* true if the key has a TTL or a lease, which an event cannot rule out */
+    bool is_expiring; /* true if the key has a TTL or a lease */
     bool is_deleted;  /* true for the event of a deletion */
 };
 

@@ -5,24 +5,19 @@ import os
 import resource
 import shutil
 import signal
-import stat
 import time
 from pathlib import Path
 
 import pytest
 
-from lib.cluster import Cluster, program, run_trilith, wait_for
-from lib.command_line import LONG_TIMEOUT, offline
-from lib.mirrors import LAYOUTS, Mirror, commit, read_files, read_state
+from lib.cluster import Cluster, program, wait_for
+from lib.command_line import offline
+from lib.mirrors import LAYOUTS, Site, mode_of, read_files
 from lib.secured import add_token, replace
 from lib.shim import ALLOW_PRELOAD, Clock
 from lib.watches import MIB, write
 
 pytestmark = pytest.mark.timing("default")
-
-# A command that appends the name of its generation to the file in its argument, and then fails if
-# that generation has a file `broken`.
-RECORD = 'basename "$TRILITH_GENERATION" >>"$0"; ! [ -e "$TRILITH_GENERATION/broken" ]'
 
 
 @pytest.fixture(scope="module")
@@ -37,41 +32,6 @@ def sharded_cluster():
         yield cluster
 
 
-class Site:
-    """A prefix, a directory for its mirror, and a record of the reloads."""
-
-    def __init__(self, cluster, prefix, tmp_path):
-        self.cluster, self.prefix, self.dir = cluster, prefix, tmp_path / "mirror"
-        self.record = tmp_path / "reloads"
-        self.record.touch()
-        self.command = ("--", "sh", "-c", RECORD, self.record)
-
-    def commit(self, values):
-        commit(self.cluster, self.prefix, values)
-
-    def run(self, *words, **options):
-        words = (*LONG_TIMEOUT, "mirror", self.prefix, self.dir, *words)
-        return run_trilith(self.cluster.nodes, *words, text=True, **options)
-
-    def once(self, *words, code=0, **options):
-        """Runs a mirror that does not follow, and returns its messages."""
-        done = self.run(*words, **options)
-        assert done.returncode == code, done
-        return done.stderr
-
-    def follow(self, *words, **options):
-        return Mirror(self.cluster.nodes, self.prefix, self.dir, *words, **options)
-
-    def files(self):
-        return read_state(self.dir)
-
-    def generations(self):
-        return sorted(path.name for path in self.dir.glob("gen-*"))
-
-    def reloads(self):
-        return self.record.read_text().split()
-
-
 @pytest.fixture
 def site(cluster, request, tmp_path):
     return Site(cluster, f"{request.node.name}/", tmp_path)
@@ -82,10 +42,6 @@ def each_site(request, tmp_path):
     options, prefix = LAYOUTS.get(request.param, ([], "{cfg}/"))
     cluster = request.getfixturevalue("sharded_cluster" if options else "cluster")
     return Site(cluster, f"{prefix}{request.node.name}/", tmp_path)
-
-
-def mode_of(path):
-    return stat.S_IMODE(path.stat().st_mode)
 
 
 def reads_of(node):
@@ -131,21 +87,24 @@ def test_a_switch_shares_unchanged_files_and_keeps_the_previous_generation(each_
     assert (site.dir / "gen-2/a/b/deep").samefile(site.dir / "gen-1/a/b/deep")
     assert read_files(site.dir / "gen-1") == first
 
-    site.commit({"same": None})
+    site.commit({"same": None, "changed": "newer"})
     site.once(*site.command)
     assert "same" not in site.files() and site.generations() == ["gen-2", "gen-3"]
     assert site.reloads() == ["gen-1", "gen-2", "gen-3"]
+    assert read_files(site.dir / "files") == site.files()
 
 
 def test_files_are_private_unless_the_mode_says_otherwise(site):
     site.commit({"a/b": "1"})
     paths = [site.dir / name for name in ("", "current", "current/a", "current/a/b")]
+    plain = [site.dir / name for name in ("files", "files/a", "files/a/b")]
     site.once(umask=0)
     assert [mode_of(path) for path in paths] == [0o700, 0o700, 0o700, 0o600]
 
     site.dir.chmod(0o2700)
     site.once("--mode", "640", umask=0o077)
     assert [mode_of(path) for path in paths] == [0o2750, 0o2750, 0o2750, 0o640]
+    assert [mode_of(path) for path in plain] == [0o2750, 0o2750, 0o640]
     assert mode_of(site.dir / "gen-1/a/b") == 0o600
 
     assert "give the same --mode" in site.once(code=1)
@@ -165,7 +124,8 @@ def test_a_new_group_applies_to_unchanged_files(site):
     os.chown(site.dir, -1, min(groups))
     site.dir.chmod(0o2750)
     site.once("--mode", "640")
-    assert (site.dir / "current/a").stat().st_gid == min(groups)
+    for name in ("current/a", "files", "files/a"):
+        assert (site.dir / name).stat().st_gid == min(groups)
 
 
 def test_the_next_generation_undoes_local_edits(site):
@@ -173,11 +133,12 @@ def test_the_next_generation_undoes_local_edits(site):
     site.once()
     for name in ("a/b", "a/added", "added"):
         (site.dir / "current" / name).write_text("2")
+        site.commit({"a/b": "1", "version": name})
         site.once()
-        assert site.files() == {"a/b": "1"}
+        assert site.files() == read_files(site.dir / "files") == {"a/b": "1", "version": name}
 
 
-@pytest.mark.parametrize("name", ["nginx.conf", "current", "gen-1"])
+@pytest.mark.parametrize("name", ["nginx.conf", "current", "files", "gen-1"])
 def test_a_directory_with_a_foreign_file_is_left_as_it_is(site, name):
     site.commit({"a": "1"})
     site.dir.mkdir(0o755)
@@ -287,10 +248,10 @@ def test_only_what_was_written_is_flushed(site):
     site.commit({"0": "2"})
     steps = site.once(*site.command, env=kill_at(0)).replace("step: ", "").split()
     # The file, the generation and its name are flushed before the switch. The first rename looks for
-    # an incomplete generation.
+    # an incomplete generation. The plain file is renamed without a flush.
     assert [step for step in steps if step != "pthread_create"] == [
         *("renameat", "fsync", "fsync", "fsync"),
-        *("renameat", "fsync", "fork", "renameat", "fsync"),
+        *("renameat", "fsync", "renameat", "fork", "renameat", "fsync"),
     ]
 
 
@@ -308,6 +269,7 @@ def test_a_crash_at_any_step_loses_neither_a_state_nor_its_reload(site, is_new):
 
         site.once(*site.command)
         assert site.files() == new and site.reloads()[-1] == os.readlink(site.dir / "current")
+        assert read_files(site.dir / "files") == new
         assert len(site.generations()) <= 2 and not (site.dir / ".trilith-old").exists()
         if code == 0:
             break
@@ -328,21 +290,15 @@ def test_the_next_run_repeats_a_failed_command(site):
     assert site.reloads() == ["gen-1"]
 
 
-def test_a_failing_command_is_repeated_and_does_not_block_newer_states(site):
-    site.commit({"a": "1"})
+def test_without_a_good_generation_a_failing_command_is_only_repeated(site):
+    site.commit({"broken": "1"})
     with site.follow(*site.command) as mirror:
-        mirror.wait_for((site.dir / ".trilith-reloaded").exists, "the first reload")
-        for number, count in ((2, 2), (3, 1), (4, 1)):
-            site.commit({"broken": str(number)})
-            mirror.wait_for(
-                lambda n=number, least=count: site.reloads().count(f"gen-{n}") >= least, "reloads"
-            )
-        mirror.wait_for(lambda: site.generations() == ["gen-1", "gen-3", "gen-4"], "the pruning")
-
-        site.commit({"broken": None})
-        mirror.wait_for(lambda: site.generations() == ["gen-4", "gen-5"], "the pruning")
+        mirror.wait_for(lambda: site.reloads().count("gen-1") >= 2, "a repetition")
+        assert site.files() == {"broken": "1"}
+        site.commit({"broken": None, "a": "1"})
+        mirror.wait_for((site.dir / ".trilith-reloaded").exists, "the first success")
     site.once(*site.command)
-    assert site.reloads().count("gen-5") == 1
+    assert site.reloads().count("gen-2") == 1
 
 
 def test_commits_during_a_slow_command_cause_few_switches(site, tmp_path):
@@ -414,7 +370,7 @@ def test_an_idle_follower_gets_only_the_changes(each_site):
         time.sleep(0.3)  # An earlier change counts as a backlog.
         site.commit({f"new{number}": "\0ü", f"new{number - 1}": None})
         mirror.wait_files(files | {f"new{number}": "\0ü"})
-        return reads_of(node) == before
+        return reads_of(node) == before + 1  # That scan asks for the new key's content type.
 
     with site.follow() as mirror:
         mirror.wait_files(files)

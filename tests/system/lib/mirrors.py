@@ -2,10 +2,12 @@
 
 import json
 import os
+import stat
 import subprocess
 from pathlib import Path
 
-from lib.cluster import program, wait_for
+from lib.cluster import program, run_trilith, wait_for
+from lib.command_line import LONG_TIMEOUT
 from lib.watches import write
 
 # The options of a cluster and a prefix, for each way in which a mirror finds one state.
@@ -14,6 +16,9 @@ LAYOUTS = {
     "tagged": (["--shards", "1"], "{cfg}/"),
     "untagged": (["--shards", "1"], "cfg/"),
 }
+# A command that appends the name of its generation to the file in its argument, and then fails if
+# that generation has a file `broken`.
+RECORD = 'basename "$TRILITH_GENERATION" >>"$0"; ! [ -e "$TRILITH_GENERATION/broken" ]'
 
 
 def commit(cluster, prefix, values):
@@ -92,3 +97,42 @@ class Mirror:
 
     def wait_logged(self, text, count=1):
         self.wait_for(lambda: self.log.read_text().count(text) >= count, f"`{text}` in {self.log}")
+
+
+class Site:
+    """A prefix, a directory for its mirror, and a record of the reloads."""
+
+    def __init__(self, cluster, prefix, tmp_path):
+        self.cluster, self.prefix, self.dir = cluster, prefix, tmp_path / "mirror"
+        self.record = tmp_path / "reloads"
+        self.record.touch()
+        self.command = ("--", "sh", "-c", RECORD, self.record)
+
+    def commit(self, values):
+        commit(self.cluster, self.prefix, values)
+
+    def run(self, *words, **options):
+        words = (*LONG_TIMEOUT, "mirror", self.prefix, self.dir, *words)
+        return run_trilith(self.cluster.nodes, *words, text=True, **options)
+
+    def once(self, *words, code=0, **options):
+        """Runs a mirror that does not follow, and returns its messages."""
+        done = self.run(*words, **options)
+        assert done.returncode == code, done
+        return done.stderr
+
+    def follow(self, *words, **options):
+        return Mirror(self.cluster.nodes, self.prefix, self.dir, *words, **options)
+
+    def files(self):
+        return read_state(self.dir)
+
+    def generations(self):
+        return sorted(path.name for path in self.dir.glob("gen-*"))
+
+    def reloads(self):
+        return self.record.read_text().split()
+
+
+def mode_of(path):
+    return stat.S_IMODE(path.stat().st_mode)
