@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "../common/report.h"
+#include "../fleet/wait.h"
 #include "../keys/prefix.h"
 #include "../versions/indexes.h"
 #include "../versions/rules.h"
@@ -159,7 +160,8 @@ int sync_apply(const struct sync_plan *plan, const struct sync_origin *origin,
     cli_json_put(result, "written", json_boolean(is_written && steps_count > 0));
     cli_json_put(result, "transactions", json_integer(steps_count));
     if (code == TRILITH_OK && number != 0) cli_json_put_number(result, "release", number);
-    /*WAIT*/
+    if (code == TRILITH_OK && cli->options->config.awaits_hosts)
+        code = fleet_wait(cli, plan->prefix, number, result);
     if (cli->format == CLI_FORMAT_JSON) {
         sync_preview_add_fields(plan, result);
         cli_print_json_line(result);
