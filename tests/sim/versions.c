@@ -181,8 +181,9 @@ static void enter(struct actor *actor, enum stage stage)
 {
     actor->stage = stage;
     actor->position = 0;
-    actor->sim->versions->horizon = (struct past_point){0, 0};
-    actor->sim->versions->present = (struct past_point){UINT64_MAX, UINT64_MAX};
+    actor->sim->versions->horizon = (struct past_point){};
+    actor->sim->versions->present =
+        (struct past_point){.time_us = UINT64_MAX, .revision = UINT64_MAX};
 }
 
 static bool begin_task(struct sim *sim, struct actor *actor)

@@ -28,8 +28,3 @@ bool position_parse(const char *text, struct position *out_position)
     (void)snprintf(out_position->cluster, sizeof out_position->cluster, "%s", end);
     return (*end == '\0' || *end == '@') && (count == 1 || count == TABLETS_COUNT);
 }
-
-uint64_t position_of_key(const struct position *position, struct bytes key)
-{
-    return position->revisions[position->parts_count > 1 ? tablet_of_key(key) - 1 : 0];
-}

@@ -22,6 +22,9 @@ const char *position_format(const struct position *position, struct strbuf *out_
 
 /* Returns the highest revision that the key can have in the position's state. That stays true after
  * a restore, also into another kind of cluster, because a restore keeps the revisions. */
-uint64_t position_of_key(const struct position *position, struct bytes key);
+static inline uint64_t position_of_key(const struct position *position, struct bytes key)
+{
+    return position->revisions[position->parts_count > 1 ? tablet_of_key(key) - 1 : 0];
+}
 
 #endif

@@ -10,6 +10,7 @@ import subprocess
 
 import pytest
 
+from lib.backups import expect, restore_target
 from lib.cluster import Cluster
 from lib.command_line import offline
 from lib.synced_prefix import MARKER, Prefix, first_json, intercepted, write_tree
@@ -352,6 +353,28 @@ def test_prefix_is_promoted_with_its_message(keys, repo):
     live.run(2, "overlap", "sync", "--from", keys.text, live.text, "--yes")
     staging.put(MARKER, "unfinished")
     live.run(1, "is unfinished", "sync", "--from", staging.text, live.text, "--yes")
+
+
+@pytest.mark.tier(3)
+@pytest.mark.parametrize("shapes", [([], ["--shards", "1"]), (["--shards", "1"], [])])
+def test_releases_survive_a_restore_into_another_shape(new_cluster, tmp_path, shapes):
+    keys = Prefix(new_cluster(1, shapes[0]), "cfg/")
+    keep_versions(keys.node, keys.text, 10)
+    states = [{name: value for name in "abcdefgh"} for value in "123"]
+    for state in states[:2]:
+        keys.sync(0, "", write_tree(tmp_path / "files", state), "--yes")
+    keys.put("a", "hotfix")
+    keys.run(0, "", "backup", tmp_path / "backup")
+
+    with restore_target(1, *shapes[1]) as cluster:
+        expect(0, "Restored", cluster.nodes, "restore", tmp_path / "backup")
+        keys = Prefix(cluster, "cfg/")
+        keep_versions(keys.node, keys.text, 10)
+        words = write_tree(tmp_path / "files", states[2]), "--dry-run", "-o", "json"
+        conflicts = first_json(keys.sync(4, "", *words))["conflicts"]
+        assert [conflict["key"] for conflict in conflicts] == ["cfg/a"]
+        rollback(keys, 0, "This is release 3")
+        assert keys.values() == states[0]
 
 
 # ---- Half-written states ----
