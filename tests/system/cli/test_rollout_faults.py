@@ -89,14 +89,14 @@ class Rollout:
         return result
 
     def deliver(self, name, words, fault=None):
-        """Repeats a command until it has a verdict, checks that, and returns the release's number."""
+        """Repeats a command until it has a verdict, checks that, and returns its result."""
         result = self.run(words, fault) or self.run(words)
-        assert result["delivered"] == name.startswith("good"), (name, result)
+        assert result["delivered"] == name.startswith("good"), f"{name}: {result}"
         if result["delivered"]:
             assert result["hosts"]["applied"] == len(WAVES), result
             for mirror in self.mirrors:
                 assert release_of(mirror) == runs_of(mirror)[-1] == name, mirror.dir
-        return result["release"]
+        return result
 
     def kill_sync(self, process):
         process.kill()
@@ -141,7 +141,7 @@ def test_no_bad_release_passes_the_canaries(new_cluster, layout, tmp_path, seed,
             30,
             "the reports of all hosts",
         )
-        good_name, good_number = name, rollout.deliver(name, words)
+        good_name, good_number = name, rollout.deliver(name, words)["release"]
 
         pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor(1))
         stack.callback(is_over.set)
@@ -156,7 +156,9 @@ def test_no_bad_release_passes_the_canaries(new_cluster, layout, tmp_path, seed,
                     words = ("rollback", prefix, "--to", str(good_number), "--in-steps")
                 else:
                     good_name, words = rollout.prepare("good")
-                good_number = rollout.deliver(good_name, words, faults.pop())
+                result = rollout.deliver(good_name, words, faults.pop())
+                if words[0] == "sync" or result["written"]:
+                    good_number = result["release"]
 
     reader.result()
     for mirror in rollout.mirrors[WAVES.index(2) :]:
