@@ -17,8 +17,8 @@
 #define TRILITH_HOST_KEYS_H
 
 #include "trilith/base/strbuf.h"
+#include "trilith/wire/token.h"
 
-#define HOSTS_PREFIX ".trilith/hosts/"
 #define HOSTS_TAG "{.hosts}"
 #define HOSTS_DELIMITER ":"
 

@@ -17,13 +17,13 @@ constexpr size_t TEXT_BYTES_MAX = 200;
 bool sync_needs_release(const struct sync_plan *plan, const struct sync_origin *origin)
 {
     if (plan->changes_count > 0 || plan->is_unfinished) return true;
-    if (origin->is_rollback) return false;
 
     const struct release_record *record = sync_scope_record(plan->scope);
+    if (record == NULL) return !origin->is_rollback;
     char digest[HASH_TEXT_BYTES];
     hash_format(plan->digest, digest);
-    return record == NULL || record->all->is_rollback || plan->has_older_marker ||
-           strcmp(record->all->digest, digest) != 0;
+    if (strcmp(record->all->digest, digest) != 0) return true;
+    return !origin->is_rollback && (record->all->is_rollback || plan->has_older_marker);
 }
 
 /* Copies the beginning of a text, as far as it is UTF-8. */

@@ -18,8 +18,8 @@ struct sync_origin {
     struct bytes message; /* --message replaces it */
 };
 
-/* Returns whether the plan leads to a new release: it has changes, ends a marker, or is a sync that
- * has found another state than the last sync has left. */
+/* Returns whether the plan leads to a new release: it has changes, ends a marker, or has found
+ * another state than the last release. A sync also records that it has seen a rollback. */
 bool sync_needs_release(const struct sync_plan *plan, const struct sync_origin *origin);
 
 /* Records the release, and deletes the plan's markers. `nonce` is that of sync_steps_write().

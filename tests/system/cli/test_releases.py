@@ -269,6 +269,13 @@ def test_only_a_new_state_is_a_release(keys, tmp_path):
     keys.sync(0, "release 3", write_tree(source, {"a": "3"}), "--yes")
 
 
+def test_repeated_rollback_records_one_that_was_killed(kept, tmp_path):
+    for value in "12":
+        kept.sync(0, "", write_tree(tmp_path / "files", {"a": value}), "--yes")
+    kept.put("a", "1")
+    assert "Nothing differs" in rollback(kept, 0, "This is release 3")
+
+
 def test_excluded_keys_survive_syncs_and_rollbacks(kept, tmp_path):
     source = write_tree(tmp_path / "files", {"a": "1", "state/seed": "1"})
     kept.put("state/job", "1")
