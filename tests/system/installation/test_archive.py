@@ -97,7 +97,7 @@ def test_the_archive_has_its_documents_and_services(root):
 
     units = [path.read_text() for path in root.top.glob("lib/systemd/system/*")]
     paths = set(re.findall(r"/usr/[\w/.]+", "".join(units)))
-    assert len(units) == 8 and paths
+    assert len(units) == 9 and paths
     for path in paths:
         assert (root.top / Path(path).relative_to("/usr/local")).exists(), path
 
