@@ -93,7 +93,7 @@
     FLAG(ANY_NAMES, "any-names", options.config.allows_any_names,                                  \
         "allow keys that no mirror could write as files")                                          \
     VALUE(TO, "to", "NUMBER", options.config.release, parse_number(value, 1, INT64_MAX),           \
-        "roll back to this release (default: the sync before the last sync)")                      \
+        "roll back to this release (default: the one before the last sync)")                       \
     FLAG(WAIT, "wait", options.config.awaits_hosts,                                                \
         "wait until all live hosts have applied the release; fails if one rejects it")             \
     VALUE(CHECK, "check", "COMMAND", options.config.check, value->text,                            \

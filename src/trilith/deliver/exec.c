@@ -118,7 +118,10 @@ static int read_prefix(const struct cli *cli, const char *prefix,
 
     if (!has_permanent_key) environment->empty = prefix;
     if (!has_position) memcpy(position, cursor.position, TRILITH_POSITION_BYTES);
-    return prefix_report(&cursor);
+    int code = prefix_report(&cursor);
+    if (strcmp(cursor.response.code, "forbidden") == 0)
+        report_hint("the token needs the right to read %s", prefix);
+    return code;
 }
 
 /* Returns whether the position of the first prefix may lack the tablet of another. */

@@ -146,10 +146,10 @@ static int conclude(const struct waiting *waiting, enum verdict verdict)
         return TRILITH_OK;
     case VERDICT_REJECTED:
         print_hosts(hosts, HOST_REJECTED, "has rejected it");
-        return report_exit(TRILITH_ERROR,
-                           "the release is rejected, but stays in %s; sync a fix, or run `trilith "
-                           "rollback %s`",
-                           hosts->prefix, hosts->prefix);
+        return report_exit(
+            TRILITH_ERROR,
+            "the release is rejected, but stays in %s; sync a fix, or run `trilith rollback %s%s`",
+            hosts->prefix, hosts->prefix, strcmp(report_verb(), "sync") == 0 ? "" : " --to NUMBER");
     case VERDICT_NO_HOSTS:
         return report_exit(TRILITH_ERROR,
                            "no host of %s is live; only a mirror with --wave reports",
@@ -209,6 +209,8 @@ int fleet_wait(const struct cli *cli, const char *prefix, uint64_t release_numbe
                                                   "the keys are written, but the hosts' reports "
                                                   "cannot be read: %s",
                                                   waiting.hosts.response.message);
+    if (verdict == VERDICT_REJECTED || verdict == VERDICT_DELIVERED)
+        release_mark(cli, prefix, release_number, verdict == VERDICT_REJECTED);
     add_fields(&waiting.hosts, code == TRILITH_OK, result);
     hosts_clear(&waiting.hosts);
     strbuf_clear(&waiting.rollback);

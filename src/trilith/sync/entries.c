@@ -102,8 +102,8 @@ void sync_entries_clear(struct sync_entries *entries)
     free(TL_TAKE(&entries->all));
     entries->count = 0;
     json_decref(TL_TAKE(&entries->ignored));
-    strbuf_clear(&entries->author);
-    strbuf_clear(&entries->message);
+    strbuf_clear(&entries->origin.author);
+    strbuf_clear(&entries->origin.message);
 }
 
 struct buf *sync_key_of(struct bytes prefix, struct bytes name)

@@ -26,6 +26,14 @@ struct sync_entry {
     bool is_skipped;    /* true if the key must stay as it is, or absent */
 };
 
+/* What a source says about itself. The texts are owned, and may be empty or be any bytes. */
+struct sync_origin {
+    bool is_rollback;
+    struct strbuf author;  /* the default is the user who runs the command */
+    struct strbuf message; /* --message replaces it */
+    uint64_t commit_s;     /* the time of its commit, or 0 */
+};
+
 struct sync_entries {
     const char *prefix; /* borrowed */
     struct sync_entry *all;
@@ -41,7 +49,7 @@ struct sync_entries {
     /* Owned; an object with the names of the files and folders that Git ignores, or NULL if Git was
      * not asked. */
     json_t *ignored;
-    struct strbuf author, message; /* what the source says about itself, or empty */
+    struct sync_origin origin;
 };
 
 /* Adds an entry, and moves its parts to the list, even if it fails because of a limit. */

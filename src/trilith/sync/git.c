@@ -128,14 +128,14 @@ bool git_examine(const char *folder, json_t *ignored, json_t *lacking)
                         folder);
 }
 
-void git_describe(const char *path, struct strbuf *out_author, struct strbuf *out_message)
+void git_describe(const char *path, struct sync_origin *out_origin)
 {
     static const char *const log[] = {"log",
                                       "-1",
                                       "-z",
                                       "--no-show-signature",
                                       "--encoding=UTF-8",
-                                      "--format=%an%x00%h%x00%s",
+                                      "--format=%an%x00%ct%x00%h%x00%s",
                                       "--ignore-missing",
                                       "HEAD",
                                       "--",
@@ -154,9 +154,16 @@ void git_describe(const char *path, struct strbuf *out_author, struct strbuf *ou
     [[gnu::cleanup(strbuf_clear)]] struct strbuf commit = {}, changes = {};
     if (run_git(folder, log, &commit) != 0 || run_git(folder, status, &changes) != 0) return;
     size_t offset = 0;
-    const char *author = next_line(&commit, &offset), *hash = next_line(&commit, &offset),
-               *subject = next_line(&commit, &offset);
+    const char *author = next_line(&commit, &offset);
+    const char *time = next_line(&commit, &offset);
+    const char *hash = next_line(&commit, &offset);
+    const char *subject = next_line(&commit, &offset);
     if (subject == NULL) return;
-    strbuf_add(out_author, bytes_of(author));
-    strbuf_printf(out_message, "%s%s %s", hash, changes.count > 0 ? " (modified)" : "", subject);
+
+    strbuf_add(&out_origin->author, bytes_of(author));
+    strbuf_printf(&out_origin->message, "%s%s %s", hash, changes.count > 0 ? " (modified)" : "",
+                  subject);
+    out_origin->commit_s = strtoull(time, NULL, 10);
+    if (changes.count > 0)
+        report_warning("the source has files that are not committed; `git status` lists them");
 }

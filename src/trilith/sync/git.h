@@ -8,9 +8,7 @@
 #ifndef TRILITH_GIT_H
 #define TRILITH_GIT_H
 
-#include <jansson.h>
-
-#include "trilith/base/strbuf.h"
+#include "entries.h"
 
 #define GIT_NAME ".git"
 
@@ -27,8 +25,8 @@ bool git_is_in_work_tree(const char *path);
  * lacking  gets the paths whose content the checkout lacks, each with the reason */
 bool git_examine(const char *folder, json_t *ignored, json_t *lacking);
 
-/* Appends the author of the commit that is checked out, and its hash and subject, with a mark if
- * the file or folder differs from it. Appends nothing if there is no commit. */
-void git_describe(const char *path, struct strbuf *out_author, struct strbuf *out_message);
+/* Describes the commit that is checked out, if there is any. The message has its hash and subject.
+ * If the file or folder differs from the commit, it has a mark, and a warning is printed. */
+void git_describe(const char *path, struct sync_origin *out_origin);
 
 #endif

@@ -91,7 +91,7 @@ static void refine(const struct sync_plan *plan, const struct release *last,
 /* Finds the conflict of each change, and returns an exit code. */
 static int find_conflicts(const struct sync_plan *plan, struct conflict *conflicts)
 {
-    const struct release *last = release_of_sync(sync_scope_record(plan->scope), 0);
+    const struct release *last = release_of_sync(sync_scope_record(plan->scope));
     const struct buf *first = NULL, *final = NULL; /* the range of the keys whose versions matter */
     for (uint32_t i = 0; i < plan->changes_count; i++) {
         const struct sync_change *change = &plan->changes[i];
@@ -133,8 +133,7 @@ static void explain(const struct sync_plan *plan, struct bytes key, const struct
     const struct release *release =
         releases_find_change(&plan->scope->releases, key, conflict->revision);
     if (release != NULL && release->is_rollback) {
-        strbuf_printf(out, " by the rollback of %s, release %" PRIu64,
-                      utf8_masked_of(release->author).text, release->number);
+        strbuf_printf(out, " by a rollback (release %" PRIu64 ")", release->number);
     } else if (conflict->author != NULL) {
         strbuf_printf(out, " by %s", utf8_masked_of(conflict->author).text);
     }
@@ -150,11 +149,12 @@ static bool report_conflicts(const struct sync_plan *plan, const struct conflict
 {
     [[gnu::cleanup(json_decrefp)]] json_t *list = json_array();
     [[gnu::cleanup(strbuf_clear)]] struct strbuf lines = {}, reason = {};
-    bool has_other_owner = false;
+    struct bytes other_owner = {};
     for (uint32_t i = 0; i < plan->changes_count; i++) {
         if (conflicts[i].cause <= CAUSE_ABSENT) continue;
         const struct bytes key = buf_bytes(plan->changes[i].key);
-        has_other_owner |= conflicts[i].cause == CAUSE_OTHER_OWNER;
+        if (conflicts[i].cause == CAUSE_OTHER_OWNER)
+            other_owner = sync_scope_find_owner(plan->scope, key);
         strbuf_cut(&reason, 0);
         explain(plan, key, &conflicts[i], &reason);
 
@@ -172,11 +172,9 @@ static bool report_conflicts(const struct sync_plan *plan, const struct conflict
     cli_json_put(result, "conflicts", json_incref(list));
     report_note("the sync is refused, because it would undo what no sync of %s has seen:%s",
                 plan->prefix, (const char *)lines.data);
-    report_hint("commit these changes to the source, leave the keys alone with --exclude, or undo "
-                "the changes with --overwrite");
-    if (has_other_owner)
-        report_hint("to end the syncs of an inner prefix, delete the key " RELEASES_PREFIX
-                    "PREFIX, and any key PREFIX" PREFIX_MARKER);
+    report_hint("make the same changes in the source, or leave the keys alone with --exclude; if "
+                "the source is right, as after a fix, --overwrite replaces these keys");
+    if (other_owner.count > 0) sync_scope_suggest_takeover(other_owner);
     return false;
 }
 
@@ -216,12 +214,26 @@ static bool check_survivors(const struct sync_plan *plan)
                         plan->prefix);
 }
 
-int sync_check_guards(const struct sync_plan *plan, const json_t *ignored, json_t *result)
+/* A job that runs again, or late, would undo the newer commits. Their times decide, because a
+ * shallow checkout lacks those commits. */
+static bool check_commit(const struct sync_plan *plan, uint64_t commit_s)
+{
+    const struct release *last = release_of_sync(sync_scope_record(plan->scope));
+    if (last == NULL || commit_s == 0 || commit_s >= last->commit_s) return true;
+    return report_error(
+        "the sync is refused, because its commit is older than that of release %" PRIu64
+        " (%s); update the checkout, or add --overwrite",
+        last->number, last->message);
+}
+
+int sync_check_guards(const struct sync_plan *plan, const struct sync_origin *origin,
+                      const json_t *ignored, json_t *result)
 {
     const struct cli_options *options = plan->cli->options;
     if (!check_survivors(plan) || !check_ignored(plan, ignored))
         return options->is_dry_run ? TRILITH_CONDITION_FAILED : TRILITH_ERROR;
     if (options->config.overwrites || plan->changes_count == 0) return TRILITH_OK;
+    if (!check_commit(plan, origin->commit_s)) return TRILITH_CONDITION_FAILED;
 
     struct conflict *conflicts = xcalloc(plan->changes_count, sizeof *conflicts);
     int code = find_conflicts(plan, conflicts);

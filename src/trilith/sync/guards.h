@@ -1,7 +1,8 @@
 /* guards.h - the reasons for which a sync refuses its plan.
  *
- * Role:       A sync undoes nothing that the last sync has not seen, deletes no key whose file Git
- *             only ignores, and does not delete all keys. A rollback has none of these guards.
+ * Role:       A sync undoes nothing that the last sync has not seen, returns to no older commit,
+ *             deletes no key whose file Git only ignores, and does not delete all keys. A rollback
+ *             has none of these guards.
  * Thread:     one.
  */
 
@@ -15,6 +16,7 @@
  * TRILITH_CONDITION_FAILED for any reason.
  *
  * ignored  as in struct sync_entries */
-int sync_check_guards(const struct sync_plan *plan, const json_t *ignored, json_t *result);
+int sync_check_guards(const struct sync_plan *plan, const struct sync_origin *origin,
+                      const json_t *ignored, json_t *result);
 
 #endif

@@ -161,6 +161,7 @@ static void merge_marker(struct merge *merge, struct buf *key, const struct pref
     if (!is_unfinished && item->name.count > strlen(PREFIX_MARKER)) {
         const struct bytes inner = bytes_make(key->data, key->count - strlen(PREFIX_MARKER));
         merge->has_new_owner |=
+            sync_scope_find_owner(plan->scope, inner).count != inner.count &&
             sync_scope_add_owner(plan->scope, inner, merge->contests ? merge->entries : NULL);
     } else if (!sync_scope_is_foreign(plan->scope, buf_bytes(key))) {
         plan->is_unfinished |= is_unfinished;

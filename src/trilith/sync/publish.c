@@ -41,6 +41,18 @@ static struct bytes find_user(void)
     return bytes_of(name != NULL ? name : user != NULL ? user->pw_name : "");
 }
 
+static json_t *list_contested(const struct sync_scope *scope)
+{
+    json_t *list = json_array();
+    const char *inner;
+    json_t *is_contested;
+    json_object_foreach(scope->owners, inner, is_contested)
+    {
+        if (json_is_true(is_contested)) (void)json_array_append_new(list, json_string(inner));
+    }
+    return list;
+}
+
 /* Reads the revision and the time of the last step. Returns an exit code. */
 static int read_writer(const struct sync_plan *plan, const struct buf *key, struct release *release)
 {
@@ -98,9 +110,12 @@ int sync_publish(const struct sync_plan *plan, const struct sync_origin *origin,
 {
     const char *given = plan->cli->options->message;
     char author[TEXT_BYTES_MAX + 1], message[TEXT_BYTES_MAX + 1], digest[HASH_TEXT_BYTES];
-    copy_text(origin->author.count > 0 ? origin->author : find_user(), author);
-    copy_text(given != NULL ? bytes_of(given) : origin->message, message);
+    copy_text(origin->author.count > 0 ? strbuf_bytes(&origin->author) : find_user(), author);
+    copy_text(given != NULL ? bytes_of(given) : strbuf_bytes(&origin->message), message);
+    [[gnu::cleanup(json_decrefp)]] json_t *contested = list_contested(plan->scope);
     struct release release = {.is_rollback = origin->is_rollback,
+                              .commit_s = origin->commit_s,
+                              .contested = contested,
                               .author = author,
                               .message = message,
                               .changes_count = plan->changes_count,

@@ -10,14 +10,6 @@
 
 #include "plan.h"
 
-/* What a release says about its origin. The texts are borrowed, and may be empty or be any
- * bytes. */
-struct sync_origin {
-    bool is_rollback;
-    struct bytes author;  /* the default is the user who runs the command */
-    struct bytes message; /* --message replaces it */
-};
-
 /* Returns whether the plan leads to a new release: it has changes, ends a marker, or has found
  * another state than the last release. A sync also records that it has seen a rollback. */
 bool sync_needs_release(const struct sync_plan *plan, const struct sync_origin *origin);

@@ -3,6 +3,7 @@
 #include <inttypes.h>
 
 #include "../common/report.h"
+#include "../fleet/hosts.h"
 #include "../keys/prefix.h"
 #include "../versions/indexes.h"
 #include "../versions/releases.h"
@@ -43,11 +44,24 @@ static void describe(struct sync_entries *entries, const struct cli *cli, const 
 
     char text[HASH_TEXT_BYTES];
     hash_format(digest, text);
-    strbuf_printf(&entries->message, "From %s", source);
+    strbuf_printf(&entries->origin.message, "From %s", source);
     if (record == NULL || strcmp(record->all->digest, text) != 0) return;
-    strbuf_printf(&entries->message, ", release %" PRIu64 "%s%s", record->all->number,
+    strbuf_printf(&entries->origin.message, ", release %" PRIu64 "%s%s", record->all->number,
                   record->all->message[0] != '\0' ? ": " : "", record->all->message);
-    strbuf_add(&entries->author, bytes_of(record->all->author));
+    strbuf_add(&entries->origin.author, bytes_of(record->all->author));
+}
+
+/* Checks that no host of the source has rejected its state. Returns an exit code. */
+static int check_accepted(const struct cli *cli, const char *source)
+{
+    [[gnu::cleanup(hosts_clear)]] struct hosts hosts = {.cli = cli, .prefix = source};
+    enum trilith_status status = hosts_read(&hosts);
+    if (status != TRILITH_OK) return cli_report(&hosts.response, status, report_verb());
+    if (hosts.counts[HOST_REJECTED] == 0) return TRILITH_OK;
+    return report_exit(
+        TRILITH_ERROR,
+        "a host has rejected the state of %s, so it is not copied; see `trilith hosts %s`", source,
+        source);
 }
 
 int sync_read_prefix(struct sync_entries *entries, const struct cli *cli, const char *source)
@@ -64,6 +78,7 @@ int sync_read_prefix(struct sync_entries *entries, const struct cli *cli, const 
         if (!item.is_expiring && !prefix_is_marker(item.name))
             release_digest_add(&digest, item.name, item.revision);
     }
-    if (cursor.status == TRILITH_OK) describe(entries, cli, source, digest);
-    return prefix_report(&cursor);
+    if (cursor.status != TRILITH_OK) return prefix_report(&cursor);
+    describe(entries, cli, source, digest);
+    return check_accepted(cli, source);
 }

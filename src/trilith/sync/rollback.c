@@ -40,9 +40,9 @@ static int add_entries(struct sync_entries *entries, const struct past_state *st
     return TRILITH_OK;
 }
 
-/* Drops the keys that the rollback leaves alone, so that it does not matter if their past is
- * lost. */
-static void drop_other_keys(struct past_state *state, const struct sync_scope *scope)
+/* Drops the keys that the rollback leaves alone, so that it does not matter if their past is lost.
+ * Returns false if that has emptied the state. */
+static bool drop_other_keys(struct past_state *state, const struct sync_scope *scope)
 {
     uint32_t count = 0;
     for (uint32_t i = 0; i < state->keys_count; i++) {
@@ -53,29 +53,33 @@ static void drop_other_keys(struct past_state *state, const struct sync_scope *s
             free(key.key);
         }
     }
+    const bool had_keys = state->keys_count > 0;
     state->keys_count = count;
+    return count > 0 || !had_keys;
 }
 
 /* ---- the target ---- */
 
-/* Returns the release of --to, or else the sync before the last sync, so that a repeated rollback
- * changes nothing. Returns NULL after it has printed an error. */
+/* Returns the release of --to, or else the newest one before the last sync that was not rejected. A
+ * repeated rollback thus changes nothing. Returns NULL after it has printed an error. */
 static const struct release *find_release(const struct cli *cli, const struct sync_scope *scope)
 {
     const struct release_record *record = sync_scope_record(scope);
     const uint64_t number = cli->options->config.release;
-    const struct release *release = number == 0 ? release_of_sync(record, 1) : NULL;
+    const struct release *last = release_of_sync(record);
     for (uint32_t i = 0; record != NULL && i < record->count; i++) {
-        if (record->all[i].number == number) release = &record->all[i];
+        const struct release *release = &record->all[i];
+        bool is_default = last != NULL && release > last && !release->is_rejected;
+        if (number != 0 ? release->number == number : is_default) return release;
     }
-    if (release != NULL) return release;
 
     if (record == NULL) {
         (void)report_error("%s has no releases; --until rolls back to a time", scope->prefix);
     } else {
         (void)report_error("%s has %s among its releases %" PRIu64 " to %" PRIu64
                            "; name one of these with --to, or a time with --until",
-                           scope->prefix, number == 0 ? "no earlier sync" : "no such number",
+                           scope->prefix,
+                           number == 0 ? "no earlier state to return to" : "no such number",
                            record->all[record->count - 1].number, record->all->number);
     }
     return NULL;
@@ -90,6 +94,16 @@ static void add_exclusions(struct sync_scope *scope, const struct release *relea
         for (size_t k = 0; k < json_array_size(scope->exclusions); k++)
             is_known |= json_equal(pattern, json_array_get(scope->exclusions, k)) != 0;
         if (!is_known) (void)json_array_append(scope->exclusions, pattern);
+    }
+}
+
+/* Includes the inner prefixes into which a sync has written, so that all of it is undone. */
+static void add_contested(struct sync_scope *scope, const struct release *release)
+{
+    for (size_t i = 0; release != NULL && i < json_array_size(release->contested); i++) {
+        const char *inner = json_string_value(json_array_get(release->contested, i));
+        if (inner != NULL && bytes_have_prefix(bytes_of(inner), bytes_of(scope->prefix)))
+            cli_json_put(scope->owners, inner, json_true());
     }
 }
 
@@ -123,7 +137,9 @@ static int make_plan(const struct cli *cli, struct sync_scope *scope, struct pas
     [[gnu::cleanup(sync_entries_clear)]] struct sync_entries entries = {
         .prefix = scope->prefix, .load = load_version, .context = &state};
     int code = past_state_read(cli, &range, point, &state);
-    drop_other_keys(&state, scope);
+    if (code == TRILITH_OK && !drop_other_keys(&state, scope))
+        code = report_exit(TRILITH_ERROR, "all keys of that state are excluded, or belong to inner "
+                                          "prefixes with syncs of their own");
     if (code == TRILITH_OK) code = past_state_check(&state);
     if (code == TRILITH_OK) code = add_entries(&entries, &state);
     if (code == TRILITH_OK && !sync_check_entries(cli, &entries, "that state"))
@@ -148,7 +164,9 @@ int cli_rollback(struct cli *cli)
         point = (struct past_point){.time_us = release->time_us, .position = &release->position};
     }
     add_exclusions(&scope, release);
-    add_exclusions(&scope, release_of_sync(sync_scope_record(&scope), 0));
+    const struct release *last = release_of_sync(sync_scope_record(&scope));
+    add_exclusions(&scope, last);
+    add_contested(&scope, last);
 
     [[gnu::cleanup(strbuf_clear)]] struct strbuf target = {}, message = {};
     [[gnu::cleanup(json_decrefp)]] json_t *result = describe_point(point, release, &target);
@@ -158,6 +176,6 @@ int cli_rollback(struct cli *cli)
 
     [[gnu::cleanup(sync_plan_clear)]] struct sync_plan plan = {};
     code = make_plan(cli, &scope, point, &plan);
-    const struct sync_origin origin = {.is_rollback = true, .message = strbuf_bytes(&message)};
+    const struct sync_origin origin = {.is_rollback = true, .message = message};
     return code == TRILITH_OK ? sync_apply(&plan, &origin, NULL, result) : code;
 }

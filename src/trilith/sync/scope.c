@@ -3,6 +3,7 @@
 #include "scope.h"
 
 #include "../common/report.h"
+#include "../keys/prefix.h"
 
 struct sync_scope sync_scope_make(const struct cli *cli, const char *prefix)
 {
@@ -30,8 +31,8 @@ int sync_scope_read(struct sync_scope *scope, const struct cli *cli)
     if (status != TRILITH_OK) {
         int code = cli_report(&response, status, report_verb());
         if (strcmp(response.code, "forbidden") == 0) {
-            report_hint("the token needs the right to %s; until all nodes are upgraded, it also "
-                        "needs that to " RELEASES_PREFIX "%s",
+            report_hint("the token needs a right to %s; nodes of an older version also need one "
+                        "to " RELEASES_PREFIX "%s",
                         scope->prefix, scope->prefix);
         }
         return code;
@@ -90,4 +91,12 @@ bool sync_scope_has(const struct sync_scope *scope, struct bytes key)
 {
     return !sync_scope_is_foreign(scope, key) &&
            !release_excludes(scope->exclusions, bytes_skip(key, strlen(scope->prefix)));
+}
+
+void sync_scope_suggest_takeover(struct bytes inner)
+{
+    const int count = (int)inner.count;
+    report_hint("to end the separate syncs of that prefix, delete the key " RELEASES_PREFIX
+                "%.*s, or else %.*s" PREFIX_MARKER,
+                count, (const char *)inner.data, count, (const char *)inner.data);
 }

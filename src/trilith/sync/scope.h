@@ -40,4 +40,7 @@ struct bytes sync_scope_find_owner(const struct sync_scope *scope, struct bytes 
 bool sync_scope_is_foreign(const struct sync_scope *scope, struct bytes key);
 bool sync_scope_has(const struct sync_scope *scope, struct bytes key);
 
+/* Tells the user how an inner prefix loses its owner. */
+void sync_scope_suggest_takeover(struct bytes inner);
+
 #endif

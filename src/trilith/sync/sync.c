@@ -102,6 +102,20 @@ static bool check_steps(const struct cli *cli, uint32_t steps_count)
     return true;
 }
 
+/* Says at the first release that an outer prefix has lost these keys, which may be a mistake. */
+static void warn_of_outer(const struct sync_plan *plan)
+{
+    const struct bytes prefix = bytes_of(plan->prefix);
+    [[gnu::cleanup(releases_clear)]] struct releases releases;
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
+    (void)releases_read(plan->cli, prefix, &releases, &response);
+    const struct release_record *outer =
+        releases_find_owner(&releases, bytes_make(prefix.data, prefix.count - 1));
+    if (outer == NULL) return;
+    report_warning("from now on, the syncs of %s leave %s alone", outer->prefix, plan->prefix);
+    sync_scope_suggest_takeover(prefix);
+}
+
 /* Says at the first release that the prefix cannot be rolled back, when there is still time. */
 static void suggest_rule(const struct sync_plan *plan)
 {
@@ -132,7 +146,10 @@ static int write_release(const struct sync_plan *plan, const struct sync_origin 
                      steps_count == 1 ? "" : "s");
     }
     report_line("This is release %" PRIu64 " of %s", *out_number, plan->prefix);
-    if (*out_number == 1) suggest_rule(plan);
+    if (*out_number == 1) {
+        warn_of_outer(plan);
+        suggest_rule(plan);
+    }
     return code;
 }
 
@@ -142,7 +159,7 @@ int sync_apply(const struct sync_plan *plan, const struct sync_origin *origin,
     const struct cli *cli = plan->cli;
     show(plan);
     const uint32_t steps_count = sync_steps_count(plan);
-    int code = origin->is_rollback ? TRILITH_OK : sync_check_guards(plan, ignored, result);
+    int code = origin->is_rollback ? TRILITH_OK : sync_check_guards(plan, origin, ignored, result);
     if (code == TRILITH_OK && !check_steps(cli, steps_count)) code = TRILITH_ERROR;
     if (code != TRILITH_OK && code != EXIT_DIFFERS) return code;
 
@@ -193,7 +210,7 @@ static int read_path(const struct cli *cli, const char *path, char root[PATH_MAX
     }
 
     if (code == TRILITH_OK && is_found && asks_git && git_is_in_work_tree(root))
-        git_describe(root, &entries->author, &entries->message);
+        git_describe(root, &entries->origin);
     return code;
 }
 
@@ -219,8 +236,6 @@ int cli_sync(struct cli *cli)
     if (code == TRILITH_OK) code = sync_plan_make(cli, &scope, &entries, true, &plan);
     if (code != TRILITH_OK) return code;
 
-    const struct sync_origin origin = {.author = strbuf_bytes(&entries.author),
-                                       .message = strbuf_bytes(&entries.message)};
     [[gnu::cleanup(json_decrefp)]] json_t *result = json_object();
-    return sync_apply(&plan, &origin, entries.ignored, result);
+    return sync_apply(&plan, &entries.origin, entries.ignored, result);
 }

@@ -21,19 +21,21 @@ static bool release_decode(json_t *object, struct release *out)
     json_int_t number, time_us, changes_count, revision;
     int is_rollback;
     const char *base, *position;
-    json_t *exclusions = NULL;
     *out = (struct release){};
-    if (json_unpack(object, RELEASE_FORMAT "s?o}", "number", &number, "time_us", &time_us,
-                    "rollback", &is_rollback, "author", &out->author, "message", &out->message,
-                    "changes", &changes_count, "base", &base, "position", &position, "revision",
-                    &revision, "digest", &out->digest, "exclude", &exclusions) != 0)
+    if (json_unpack(object, RELEASE_FORMAT "}", "number", &number, "time_us", &time_us, "rollback",
+                    &is_rollback, "author", &out->author, "message", &out->message, "changes",
+                    &changes_count, "base", &base, "position", &position, "revision", &revision,
+                    "digest", &out->digest) != 0)
         return false;
 
     out->number = (uint64_t)number;
     out->time_us = (uint64_t)time_us;
     out->is_rollback = is_rollback != 0;
     out->changes_count = (uint32_t)changes_count;
-    out->exclusions = exclusions;
+    out->commit_s = cli_json_number(object, "commit_s");
+    out->is_rejected = json_is_true(json_object_get(object, "rejected"));
+    out->exclusions = json_object_get(object, "exclude");
+    out->contested = json_object_get(object, "contested");
     out->revision = (uint64_t)revision;
     return number > 0 && number < INT64_MAX && position_parse(base, &out->base) &&
            position_parse(position, &out->position);
@@ -43,13 +45,13 @@ char *release_record_extend(const struct release_record *record, const struct re
 {
     [[gnu::cleanup(strbuf_clear)]] struct strbuf base = {}, position = {};
     [[gnu::cleanup(json_decrefp)]] json_t *root = json_pack(
-        "{s:[" RELEASE_FORMAT "s:O*}]}", "releases", "number", (json_int_t)release->number,
+        "{s:[" RELEASE_FORMAT "s:I, s:O, s:O}]}", "releases", "number", (json_int_t)release->number,
         "time_us", (json_int_t)release->time_us, "rollback", release->is_rollback, "author",
         release->author, "message", release->message, "changes", (json_int_t)release->changes_count,
         "base", position_format(&release->base, &base), "position",
         position_format(&release->position, &position), "revision", (json_int_t)release->revision,
-        "digest", release->digest, "exclude",
-        json_array_size(release->exclusions) > 0 ? release->exclusions : NULL);
+        "digest", release->digest, "commit_s", (json_int_t)release->commit_s, "exclude",
+        release->exclusions, "contested", release->contested);
     TL_ASSERT(root != NULL); /* The caller has checked the texts. */
 
     const json_t *older = record != NULL ? json_object_get(record->root, "releases") : NULL;
@@ -64,12 +66,14 @@ char *release_record_extend(const struct release_record *record, const struct re
 
 /* Adds the record of a prefix. A value that is no record ends the read with an error. */
 static enum trilith_status add_record(struct releases *releases, struct bytes prefix,
-                                      struct bytes value, struct trilith_response *response)
+                                      struct bytes value, uint64_t revision,
+                                      struct trilith_response *response)
 {
     json_t *root = json_loadb((const char *)value.data, value.count, 0, NULL);
     const json_t *array = json_object_get(root, "releases");
     uint32_t count = (uint32_t)TL_MIN(json_array_size(array), RELEASES_MAX);
     struct release_record record = {.prefix = xcalloc(prefix.count + 1, 1),
+                                    .revision = revision,
                                     .root = root,
                                     .all = xcalloc(RELEASES_MAX, sizeof *record.all)};
     memcpy(record.prefix, prefix.data, prefix.count);
@@ -98,7 +102,7 @@ static enum trilith_status read_outer(const struct cli *cli, struct bytes prefix
     enum trilith_status status = trilith_get(cli->client, key.data, key.count, NULL, response);
     if (status == TRILITH_OK)
         return add_record(releases, prefix, bytes_make(response->body, response->body_bytes),
-                          response);
+                          response->revision, response);
     return status == TRILITH_NOT_FOUND || strcmp(response->code, "forbidden") == 0 ? TRILITH_OK
                                                                                    : status;
 }
@@ -126,7 +130,8 @@ static enum trilith_status read_inner(const struct cli *cli, struct bytes prefix
                                                name.count - suffix_bytes,
                                                json_integer((json_int_t)item.revision));
         } else if (name.count > 0 && name.data[name.count - 1] == '/' &&
-                   add_record(releases, strbuf_bytes(&name), item.value, response) != TRILITH_OK) {
+                   add_record(releases, strbuf_bytes(&name), item.value, item.revision, response) !=
+                       TRILITH_OK) {
             return TRILITH_ERROR;
         }
     }
@@ -233,10 +238,10 @@ const struct release *release_at(const struct release_record *record,
     return NULL;
 }
 
-const struct release *release_of_sync(const struct release_record *record, uint32_t skipped_count)
+const struct release *release_of_sync(const struct release_record *record)
 {
     for (uint32_t i = 0; record != NULL && i < record->count; i++) {
-        if (!record->all[i].is_rollback && skipped_count-- == 0) return &record->all[i];
+        if (!record->all[i].is_rollback) return &record->all[i];
     }
     return NULL;
 }
@@ -261,7 +266,35 @@ bool release_excludes(const json_t *exclusions, struct bytes name)
     return false;
 }
 
+void release_mark(const struct cli *cli, const char *prefix, uint64_t number, bool is_rejected)
+{
+    [[gnu::cleanup(releases_clear)]] struct releases releases;
+    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
+    if (releases_read_within(cli, prefix, &releases, &response) != TRILITH_OK) return;
+    const struct release_record *record = releases_find(&releases, bytes_of(prefix));
+    if (record == NULL || record->all->number != number || record->all->is_rejected == is_rejected)
+        return;
+
+    cli_json_put(json_array_get(json_object_get(record->root, "releases"), 0), "rejected",
+                 json_boolean(is_rejected));
+    char *value = json_dumps(record->root, JSON_COMPACT);
+    TL_ASSERT(value != NULL);
+    [[gnu::cleanup(strbuf_clear)]] struct strbuf key = {};
+    strbuf_printf(&key, RELEASES_PREFIX "%s", prefix);
+    const struct trilith_write_options options = {.content_type = "application/json",
+                                                  .if_match = record->revision};
+    trilith_response_clear(&response);
+    (void)trilith_put(cli->client, key.data, key.count, value, strlen(value), &options, &response);
+    free(value);
+}
+
 /* ---- the verb ---- */
+
+static void show_message(struct strbuf *cell, const json_t *row, const char *member)
+{
+    if (json_is_true(json_object_get(row, "rejected"))) strbuf_add(cell, bytes_of("(rejected) "));
+    records_show_text(cell, row, member);
+}
 
 static int report_none(const struct releases *releases, const char *prefix)
 {
@@ -274,10 +307,12 @@ static int report_none(const struct releases *releases, const char *prefix)
 
 int cli_releases(struct cli *cli)
 {
-    static const struct column columns[] = {
-        {"NUMBER", "number", .is_raw = true}, {"TIME", .member = "time"},
-        {"AUTHOR", .member = "author"},       {"CHANGES", .member = "changes"},
-        {"MESSAGE", .member = "message"},     {}};
+    static const struct column columns[] = {{"NUMBER", .member = "number"},
+                                            {"TIME", .member = "time"},
+                                            {"AUTHOR", .member = "author"},
+                                            {"CHANGES", .member = "changes"},
+                                            {"MESSAGE", "message", .show = show_message},
+                                            {}};
     const char *prefix = cli->args[0];
     if (!prefix_check(prefix)) return TRILITH_USAGE;
 
@@ -292,11 +327,12 @@ int cli_releases(struct cli *cli)
     for (const struct release *release = record->all; release < record->all + record->count;
          release++) {
         (void)records_add(&records,
-                          json_pack("{s:I, s:s, s:s, s:I, s:b, s:s}", "number",
+                          json_pack("{s:I, s:s, s:s, s:I, s:b, s:b, s:s}", "number",
                                     (json_int_t)release->number, "time",
                                     version_time_text(release->time_us).text, "author",
                                     release->author, "changes", (json_int_t)release->changes_count,
-                                    "rollback", release->is_rollback, "message", release->message));
+                                    "rollback", release->is_rollback, "rejected",
+                                    release->is_rejected, "message", release->message));
     }
     return records_end(&records, TRILITH_OK);
 }

@@ -25,12 +25,15 @@
 
 /* Its texts and its JSON are borrowed from the record. */
 struct release {
-    uint64_t number;  /* from 1 on */
-    uint64_t time_us; /* the cluster's time after the last write */
+    uint64_t number;   /* from 1 on */
+    uint64_t time_us;  /* the cluster's time after the last write */
+    uint64_t commit_s; /* the time of its commit, or 0 */
     bool is_rollback;
+    bool is_rejected; /* true if the last --wait for it has ended with a rejection */
     const char *author, *message;
     uint32_t changes_count;
     const json_t *exclusions; /* an array with the patterns of --exclude, or NULL */
+    const json_t *contested;  /* an array with the inner prefixes that it has taken over, or NULL */
     struct position base;     /* the state that the changes were made to */
     struct position position;
     uint64_t revision;  /* the revision at which the last step has written the writer's key */
@@ -39,6 +42,7 @@ struct release {
 
 struct release_record {
     char *prefix;        /* owned */
+    uint64_t revision;   /* the revision of the key */
     json_t *root;        /* owned; the value of the key */
     struct release *all; /* owned; the newest first */
     uint32_t count;
@@ -73,9 +77,9 @@ const struct release *releases_find_change(const struct releases *releases, stru
 /* Returns the newest release whose writes a reader at this position has seen, or NULL. */
 const struct release *release_at(const struct release_record *record,
                                  const struct position *position);
-/* Returns the newest release that is no rollback, after `skipped_count` others of that kind.
- * Returns NULL if there is none, or if the record is NULL. */
-const struct release *release_of_sync(const struct release_record *record, uint32_t skipped_count);
+/* Returns the newest release that is no rollback. Returns NULL if there is none, or if the record
+ * is NULL. */
+const struct release *release_of_sync(const struct release_record *record);
 
 /* Adds the member `release` to a version's row, if a release has written that version. */
 void releases_add_field(const struct releases *releases, struct bytes key, uint64_t revision,
@@ -88,5 +92,8 @@ bool release_excludes(const json_t *exclusions, struct bytes name);
 /* Returns the value of a record that has a further release, as a malloced string. The record is
  * NULL for a prefix without one. */
 char *release_record_extend(const struct release_record *record, const struct release *release);
+/* Records whether a host has rejected a release, if that is the newest one. The mark is only
+ * advice, so a failure is ignored. */
+void release_mark(const struct cli *cli, const char *prefix, uint64_t number, bool is_rejected);
 
 #endif

@@ -94,6 +94,7 @@ def test_files_that_git_ignores_stay_at_home(keys, repo):
     os.mkfifo(repo.config / "cache/pipe")
 
     output = keys.sync(0, "leaving out what Git ignores", repo.config, "--yes")
+    assert "files that are not committed" in output
     assert all(f"\n  {name}\n" in output for name in (".env", "v2/.env", "latest/.env", "cache"))
     assert keys.values().keys() == {"a", "v2/b", "latest/b", "new", ".gitignore"}
 
@@ -155,7 +156,9 @@ def test_inner_prefix_has_its_own_owner(keys, tmp_path, owner):
     inner.common_words = keys.common_words
     keys.sync(0, "", write_tree(tmp_path / "outer", {"a": "1"}), "--yes")
     if owner == "record":
-        inner.sync(0, "", write_tree(tmp_path / "inner", {".env": "1"}), "--yes")
+        inner.sync(
+            0, f"syncs of {keys.text} leave", write_tree(tmp_path / "inner", {".env": "1"}), "--yes"
+        )
     else:
         inner.put(".env", "1")
         inner.put(MARKER, "0" * 32)
@@ -168,6 +171,11 @@ def test_inner_prefix_has_its_own_owner(keys, tmp_path, owner):
     delete(inner, "+lock")
     write_tree(tmp_path / "outer", {"a": "1", "web/b": "1"})
     keys.sync(4, f'belongs to "{inner.text}"', tmp_path / "outer", "--yes")
+    assert keys.values() == {"a": "1", "web/.env": "1"}
+
+    # What a sync has forced into the inner prefix, its rollback undoes too.
+    keys.sync(0, "Wrote 2 changes", tmp_path / "outer", "--yes", "--overwrite")
+    rollback(keys, 0, "Wrote 2 changes", "--skip-expiring")
     assert keys.values() == {"a": "1", "web/.env": "1"}
 
 
@@ -219,7 +227,7 @@ def test_next_commit_does_not_undo_a_rollback(kept, repo):
     for word in ("--dry-run", "--yes"):
         output = kept.sync(4, "--overwrite", repo.config, word)
         for name, verb in (("color", "written"), ("old", "written"), ("new", "deleted")):
-            assert re.search(rf'/{name}" was {verb} by the rollback of \w+, release 3 at', output)
+            assert re.search(rf'/{name}" was {verb} by a rollback \(release 3\) at', output)
     assert kept.values() == blue
 
     repo.git("revert", "--no-edit", bad)
@@ -243,6 +251,25 @@ def test_hotfix_stays_without_a_rule_of_versions(keys, tmp_path):
 
     keys.sync(0, "Wrote 1", write_tree(source, {"a": "hotfix", "extra": "hotfix"}), "--yes")
     keys.sync(0, "Wrote 1", write_tree(source, {"a": "3"}), "--yes")
+
+
+def test_older_commit_does_not_replace_a_newer_one(keys, repo, monkeypatch):
+    for day in "12":
+        monkeypatch.setenv("GIT_COMMITTER_DATE", f"2026-01-0{day}T12:00:00Z")
+        repo.commit(f"Day {day}", {"a": day})
+    keys.sync(0, "", repo.config, "--yes")
+    repo.git("checkout", "-q", "HEAD~")
+    keys.sync(4, "older than that of release 1", repo.config, "--yes")
+    keys.sync(0, "Wrote 1 change", repo.config, "--yes", "--overwrite")
+
+
+def test_rollback_of_a_fix_does_not_return_to_the_fault(kept, tmp_path):
+    for value in ("good", "bad"):
+        kept.sync(0, "", write_tree(tmp_path / "files", {"a": value}), "--yes")
+    rollback(kept, 0, "with release 1")
+    kept.sync(0, "", write_tree(tmp_path / "files", {"a": "fix"}), "--yes", "--overwrite")
+    rollback(kept, 0, "with release 3")
+    assert kept.values() == {"a": "good"}
 
 
 def test_return_to_the_synced_value_is_no_change(kept, tmp_path):
@@ -336,7 +363,7 @@ def test_record_keeps_twenty_releases_outside_the_prefix(keys, tmp_path):
     for number in range(1, 22):
         keys.sync(0, "", write_tree(tmp_path / "files", {"name": f"secret {number}"}), "--yes")
         if number == 1:
-            rollback(keys, 3, "no earlier sync")
+            rollback(keys, 3, "no earlier state")
     assert keys.rows().keys() == {"name"}
     assert [row["number"] for row in releases(keys)] == list(range(21, 1, -1))
     assert not re.search(b"name|secret", keys.node.get(RECORDS + keys.text).body)

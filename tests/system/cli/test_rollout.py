@@ -399,3 +399,18 @@ def test_a_bad_file_fails_the_job_and_nginx_survives_a_restart(fleet, has_check)
         mirror.start()
         sync("return 200 red;")
         wait_served(port, "red")
+
+
+def test_rejected_release_is_neither_promoted_nor_returned_to(fleet):
+    fleet.admin("versions", "keep", fleet.prefix, "--count", "10")
+    fleet.sync("1")
+    fleet.start_all(canary=1)
+    for version in "23":
+        fleet.sync(version, "--wait", code=1, invalid="")
+    assert fleet.run("releases", fleet.prefix).stdout.count("(rejected)") == 2
+
+    secret = os.environ | {"TRILITH_SECRET_FILE": fleet.cluster.keys.secret_file}
+    words = "sync", "--from", fleet.prefix, "promoted/", "--yes"
+    assert "has rejected" in fleet.run(*words, code=1, env=secret).stderr
+    assert "with release 1." in fleet.run("rollback", fleet.prefix, "--yes", "--wait").stdout
+    fleet.admin(*words)

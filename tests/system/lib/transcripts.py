@@ -24,7 +24,7 @@ VARYING = (
     (r"node\d", "NODE"),
     (r"\S+ \(/\S+(?=, wave \d)", "HOST (DIRECTORY"),
     (r"(?m)^\S+(?= +\S+/ +\d+ +(applied|rejected|waiting))", "HOST"),
-    (r"(?<=\d {8})[0-9a-f]{7} ", "COMMIT "),
+    (r"\b[0-9a-f]{7} (?=Serve )", "COMMIT "),
     (r"@[0-9a-f]{16}", "@CLUSTER"),
     (r"\d+\.\d+\.\d+~dev\S*", "0.1.0"),
     (r"leads(, previously NODE:8080| already)", "leads"),
