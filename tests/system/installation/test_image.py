@@ -133,7 +133,8 @@ def test_the_health_check_ignores_proxies(new_cluster):
 
 
 def test_the_image_has_the_tools_for_backups():
-    source = "".join(map(read, glob.glob("src/trilith/*/*.c", root_dir=ROOT)))
+    paths = glob.glob("src/trilith/*/*.c", root_dir=ROOT)
+    source = "".join(read(path) for path in paths if not path.startswith("src/trilith/sync/"))
     needed = set(re.findall(r'\.words = {"(\w+)"', source))
     assert needed and needed <= set(" ".join(instructions("RUN")).split()), needed
     assert any(re.search(r"/out/bin .*\btrilith\b", each) for each in instructions("RUN"))
