@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "../common/report.h"
+#include "../versions/rules.h"
 #include "steps.h"
 #include "trilith/base/utf8.h"
 #include "trilith/client/client_txn.h"
@@ -53,7 +54,7 @@ static json_t *list_contested(const struct sync_scope *scope)
     return list;
 }
 
-/* Reads the revision and the time of the last step. Returns an exit code. */
+/* Reads the revision and the log time of the last step. Returns an exit code. */
 static int read_writer(const struct sync_plan *plan, const struct buf *key, struct release *release)
 {
     [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
@@ -64,6 +65,19 @@ static int read_writer(const struct sync_plan *plan, const struct buf *key, stru
     release->revision = response.revision;
     release->time_us = strtoull(response.causal_token, NULL, 10);
     return TRILITH_OK;
+}
+
+/* Returns the present time on the clock of the lasting versions, with which a rollback compares the
+ * horizon. The log time serves only if that clock cannot be read, because outages delay it. */
+static uint64_t read_time_us(const struct sync_plan *plan, uint64_t log_time_us)
+{
+    const struct bytes prefix = bytes_of(plan->prefix);
+    [[gnu::cleanup(rules_clear)]] struct rules rules = {};
+    if (!rules_try_read(plan->cli, prefix, RULES_ADVANCE_CLOCK, &rules)) return log_time_us;
+
+    /* The horizon may come from a tablet whose clock is ahead. */
+    const struct rule *rule = rules_find_covering(&rules, prefix);
+    return TL_MAX(rules.time_us, rule != NULL ? rule->horizon_us : 0);
 }
 
 /* Adds the release to the record, unless another sync has begun. Returns an exit code. */
@@ -126,7 +140,10 @@ int sync_publish(const struct sync_plan *plan, const struct sync_origin *origin,
     struct buf *writer = sync_writer_key(bytes_of(plan->prefix));
     struct sync_state state;
     int code = read_writer(plan, writer, &release);
-    if (code == TRILITH_OK) code = sync_plan_verify(plan, true, &state);
+    if (code == TRILITH_OK) {
+        release.time_us = read_time_us(plan, release.time_us);
+        code = sync_plan_verify(plan, true, &state);
+    }
     if (code == TRILITH_OK) {
         release.position = state.position;
         hash_format(state.digest, digest);

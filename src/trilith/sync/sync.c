@@ -121,7 +121,8 @@ static void suggest_rule(const struct sync_plan *plan)
 {
     const struct bytes prefix = bytes_of(plan->prefix);
     [[gnu::cleanup(rules_clear)]] struct rules rules = {};
-    if (!rules_try_read(plan->cli, prefix, &rules) || rules_find_covering(&rules, prefix) != NULL)
+    if (!rules_try_read(plan->cli, prefix, RULES_READ_CLOCK, &rules) ||
+        rules_find_covering(&rules, prefix) != NULL)
         return;
     [[gnu::cleanup(strbuf_clear)]] struct strbuf word = {};
     key_add_quoted(&word, prefix);

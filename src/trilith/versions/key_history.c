@@ -264,7 +264,7 @@ int key_history_print_differences(const struct key_history *history)
 void key_history_suggest_rule(const struct cli *cli, struct bytes key)
 {
     struct rules rules = {};
-    if (cli->format != CLI_FORMAT_JSON && rules_try_read(cli, key, &rules) &&
+    if (cli->format != CLI_FORMAT_JSON && rules_try_read(cli, key, RULES_READ_CLOCK, &rules) &&
         rules_find_covering(&rules, key) == NULL) {
         rules_suggest();
     }

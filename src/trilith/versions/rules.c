@@ -129,11 +129,12 @@ int rules_read(const struct cli *cli, struct bytes prefix, enum rules_clock cloc
     return code;
 }
 
-bool rules_try_read(const struct cli *cli, struct bytes prefix, struct rules *rules)
+bool rules_try_read(const struct cli *cli, struct bytes prefix, enum rules_clock clock,
+                    struct rules *rules)
 {
     struct trilith_response response;
-    bool is_read = request_rules(cli, prefix, RULES_READ_CLOCK, &response) == TRILITH_OK &&
-                   rules_parse(&response, rules);
+    bool is_read =
+        request_rules(cli, prefix, clock, &response) == TRILITH_OK && rules_parse(&response, rules);
     trilith_response_clear(&response);
     return is_read;
 }

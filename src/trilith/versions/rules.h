@@ -46,7 +46,8 @@ enum rules_clock {
 int rules_read(const struct cli *cli, struct bytes prefix, enum rules_clock clock,
                struct rules *rules);
 /* Replaces the list like rules_read(), but prints nothing, and returns whether it has succeeded. */
-bool rules_try_read(const struct cli *cli, struct bytes prefix, struct rules *rules);
+bool rules_try_read(const struct cli *cli, struct bytes prefix, enum rules_clock clock,
+                    struct rules *rules);
 void rules_clear(struct rules *rules);
 
 /* Returns the rule that covers all keys with this prefix, or NULL. */

@@ -7,6 +7,7 @@ import json
 import os
 import re
 import subprocess
+import time
 
 import pytest
 
@@ -409,6 +410,21 @@ def test_releases_survive_a_restore_into_another_shape(new_cluster, tmp_path, sh
         assert [conflict["key"] for conflict in conflicts] == ["cfg/a"]
         rollback(keys, 0, "This is release 3")
         assert keys.values() == states[0]
+
+
+def test_release_after_an_outage_can_be_returned_to(new_cluster, tmp_path):
+    """The log time stands still during an outage, unlike the clock of the versions."""
+    cluster = new_cluster(1)
+    keys = Prefix(cluster, "cfg/")
+    keys.node.kill()
+    time.sleep(2)
+    keys.node.start()
+    cluster.wait_ready()
+
+    keep_versions(keys.node, keys.text, 10)
+    for value in "12":
+        keys.sync(0, "", write_tree(tmp_path, {"a": value}), "--yes")
+    rollback(keys, 0, "Wrote 1 change")
 
 
 # ---- Half-written states ----
