@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import re
+import shutil
 import subprocess
 import time
 
@@ -68,6 +69,8 @@ class Repository:
 
 @pytest.fixture
 def repo(tmp_path):
+    if not shutil.which("git"):
+        pytest.skip("not installed: git")
     return Repository(tmp_path / "repo")
 
 
