@@ -10,6 +10,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "trilith/backup/etcd_snapshot.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/ascii.h"
 #include "trilith/store/table_sums.h"
@@ -41,7 +42,9 @@ struct position {
 /* The state that the writer and the reader have in common. */
 struct stream {
     FILE *file;
-    EVP_MD_CTX *hash; /* the running SHA-256; NULL while a reader merges */
+    EVP_MD_CTX *hash;           /* the running SHA-256; NULL while a reader merges */
+    EVP_MD_CTX *enclosure_hash; /* the SHA-256 of the enclosing file; NULL if that is not checked */
+    uint64_t enclosed_end;      /* the offset at which an enclosed backup must end */
     struct position position;
     struct backup_summary summary;
     raft_index required_indexes[BACKUP_GROUPS_MAX]; /* 0 if a group may have any index */
@@ -351,6 +354,11 @@ const struct backup_summary *backup_writer_summary(const struct backup_writer *w
     return &writer->stream.summary;
 }
 
+uint64_t backup_group_bytes(struct bytes first_chunk, const struct snapshot_info *info)
+{
+    return (uint64_t)LENGTH_BYTES * info->chunks_count + first_chunk.count + info->bytes;
+}
+
 static bool write_hashed(struct stream *stream, struct bytes bytes)
 {
     sha_add(stream->hash, bytes);
@@ -456,6 +464,7 @@ void backup_reader_destroy(struct backup_reader *reader)
     if (reader == NULL) return;
     summary_clear(&reader->stream.summary);
     EVP_MD_CTX_free(reader->stream.hash);
+    EVP_MD_CTX_free(reader->stream.enclosure_hash);
     buf_release(reader->chunk);
     for (size_t i = 0; i < TL_COUNT_OF(reader->runs); i++) buf_release(reader->runs[i].chunk);
     free(reader);
@@ -470,6 +479,7 @@ static enum tl_err read_plain(struct stream *stream, uint8_t *at, size_t count)
 {
     size_t read_count = fread(at, 1, count, stream->file);
     stream->summary.bytes += read_count;
+    if (stream->enclosure_hash != NULL) sha_add(stream->enclosure_hash, bytes_make(at, read_count));
     if (read_count == count) return TL_OK;
     if (ferror(stream->file) != 0) return fail(stream, TL_ERR_IO, "%s", strerror(errno));
     return fail(stream, TL_ERR_INVALID,
@@ -540,19 +550,80 @@ static enum tl_err read_journals(struct stream *stream)
     return err;
 }
 
+/* Reads up to an offset of the input, and discards the bytes. */
+static enum tl_err skip_to(struct backup_reader *reader, uint64_t offset)
+{
+    struct stream *stream = &reader->stream;
+    enum tl_err err = TL_OK;
+    while (stream->summary.bytes < offset && err == TL_OK) {
+        err = read_plain(stream, reader->chunk->data,
+                         (size_t)TL_MIN(offset - stream->summary.bytes, reader->chunk->capacity));
+    }
+    return err;
+}
+
+/* Reads up to the backup that follows etcd's database. `head` has the first bytes of the input. */
+static enum tl_err enter_enclosure(struct backup_reader *reader,
+                                   const uint8_t head[BACKUP_HEAD_BYTES])
+{
+    struct stream *stream = &reader->stream;
+    uint8_t start[ETCD_SNAPSHOT_START_BYTES];
+    memcpy(start, head, BACKUP_HEAD_BYTES);
+    enum tl_err err =
+        read_plain(stream, start + BACKUP_HEAD_BYTES, sizeof start - BACKUP_HEAD_BYTES);
+    if (err != TL_OK) return err;
+    if (!etcd_snapshot_is_ours(start)) {
+        return fail(stream, TL_ERR_FOREIGN,
+                    "this is a snapshot of etcd without a backup of Trilith; restore it into a "
+                    "temporary etcd with `etcdutl snapshot restore`, and save that with `trilith "
+                    "backup --etcd URL FILE`");
+    }
+    stream->summary.is_enclosed = true;
+    stream->summary.is_secured = etcd_snapshot_is_secured(start);
+
+    uint8_t length[sizeof(uint64_t)] = {};
+    err = skip_to(reader, get_u64(start + ETCD_DB_AT_PAGES_COUNT) * ETCD_DB_PAGE_BYTES);
+    if (err == TL_OK) err = read_plain(stream, length, sizeof length);
+    stream->enclosed_end = stream->summary.bytes + get_u64(length);
+    return err;
+}
+
+/* Reads the bytes of the head, which may follow a database of etcd, and checks their magic. */
+static enum tl_err read_head(struct backup_reader *reader, uint8_t out_head[BACKUP_HEAD_BYTES])
+{
+    struct stream *stream = &reader->stream;
+    enum tl_err err = read_plain(stream, out_head, BACKUP_HEAD_BYTES);
+    bool is_backup = memcmp(out_head, BACKUP_MAGIC, MAGIC_BYTES) == 0;
+    if (err == TL_OK && !is_backup && get_u32(out_head + ETCD_DB_AT_MAGIC) == ETCD_DB_MAGIC) {
+        err = enter_enclosure(reader, out_head);
+        if (err == TL_OK) err = read_plain(stream, out_head, BACKUP_HEAD_BYTES);
+        if (err == TL_OK && memcmp(out_head, BACKUP_MAGIC, MAGIC_BYTES) != 0)
+            return fail(stream, TL_ERR_INVALID,
+                        "the file is damaged: no backup follows etcd's part");
+    } else if (err != TL_ERR_IO && !is_backup) {
+        /* This applies after a short read too, so that a short foreign file is not reported as a
+         * truncated backup. */
+        return fail(stream, TL_ERR_FOREIGN, "%s; expected the output of trilith backup",
+                    stream->summary.bytes == 0 ? "the input is empty" : "this is not a backup");
+    } else {
+        EVP_MD_CTX_free(TL_TAKE(&stream->enclosure_hash));
+    }
+    sha_add(stream->hash, bytes_make(out_head, BACKUP_HEAD_BYTES));
+    return err;
+}
+
+void backup_reader_check_enclosure(struct backup_reader *reader)
+{
+    TL_ASSERT(reader->stream.summary.bytes == 0 && reader->stream.enclosure_hash == NULL);
+    reader->stream.enclosure_hash = sha_create();
+}
+
 enum tl_err backup_reader_begin(struct backup_reader *reader)
 {
     struct stream *stream = &reader->stream;
     TL_ASSERT(stream->summary.bytes == 0);
-
-    /* The magic is checked even after a short read, so that a short foreign file is not reported as
-     * a truncated backup. */
     uint8_t at[BACKUP_HEAD_BYTES] = {};
-    enum tl_err err = read_hashed(stream, at, sizeof at);
-    if (err != TL_ERR_IO && memcmp(at, BACKUP_MAGIC, MAGIC_BYTES) != 0) {
-        return fail(stream, TL_ERR_FOREIGN, "%s; expected the output of trilith backup",
-                    stream->summary.bytes == 0 ? "the input is empty" : "this is not a backup");
-    }
+    enum tl_err err = read_head(reader, at);
     if (err != TL_OK) return err;
 
     /* Every format has the checksum in this place. It is checked first, so that damage is not
@@ -584,8 +655,29 @@ enum tl_err backup_reader_begin(struct backup_reader *reader)
     return err == TL_OK && head.has_journals ? read_journals(stream) : err;
 }
 
-static enum tl_err read_end(struct stream *stream)
+/* Reads the zeros and the hash that follow an enclosed backup. */
+static enum tl_err leave_enclosure(struct backup_reader *reader)
 {
+    struct stream *stream = &reader->stream;
+    if (stream->summary.bytes != stream->enclosed_end)
+        return fail(stream, TL_ERR_INVALID, "the file is damaged: its backup has another length");
+    enum tl_err err = skip_to(reader, etcd_snapshot_hashed_bytes(stream->enclosed_end));
+    if (err != TL_OK) return err;
+
+    uint8_t stored[BACKUP_HASH_BYTES], computed[BACKUP_HASH_BYTES];
+    const bool is_checked = stream->enclosure_hash != NULL;
+    if (is_checked) sha_end(stream->enclosure_hash, computed);
+    EVP_MD_CTX_free(TL_TAKE(&stream->enclosure_hash));
+    err = read_plain(stream, stored, sizeof stored);
+    if (err != TL_OK || !is_checked || memcmp(stored, computed, sizeof stored) == 0) return err;
+    return fail(stream, TL_ERR_INVALID,
+                "etcd's part of the file is damaged: the SHA-256 hash is wrong; Trilith can still "
+                "restore the file");
+}
+
+static enum tl_err read_end(struct backup_reader *reader)
+{
+    struct stream *stream = &reader->stream;
     uint8_t stored[BACKUP_HASH_BYTES], computed[BACKUP_HASH_BYTES];
     enum tl_err err = read_plain(stream, stored, sizeof stored);
     if (err != TL_OK) return err;
@@ -593,6 +685,8 @@ static enum tl_err read_end(struct stream *stream)
     if (memcmp(stored, computed, sizeof stored) != 0) {
         return fail(stream, TL_ERR_INVALID, "the backup is damaged: its SHA-256 hash is wrong");
     }
+    if (stream->summary.is_enclosed) err = leave_enclosure(reader);
+    if (err != TL_OK) return err;
     if (getc(stream->file) != EOF) {
         return fail(stream, TL_ERR_INVALID,
                     "the backup should end after %" PRIu64 " bytes, but more data follows",
@@ -620,7 +714,7 @@ static enum tl_err read_chunk(struct stream *stream, struct buf *buffer,
 enum tl_err backup_reader_next_chunk(struct backup_reader *reader, struct bytes *out_chunk)
 {
     *out_chunk = bytes_make(NULL, 0);
-    if (reader->stream.position.group == BACKUP_GROUPS_MAX) return read_end(&reader->stream);
+    if (reader->stream.position.group == BACKUP_GROUPS_MAX) return read_end(reader);
     struct snapshot_chunk chunk;
     enum tl_err err = read_chunk(&reader->stream, reader->chunk, &chunk);
     if (err == TL_OK) *out_chunk = buf_bytes(reader->chunk);
@@ -646,7 +740,7 @@ static enum tl_err next_in_file(struct backup_reader *reader, struct backup_item
     struct stream *stream = &reader->stream;
     while (reader_left(&reader->items) == 0) {
         *out_is_end = stream->position.group == BACKUP_GROUPS_MAX;
-        if (*out_is_end) return read_end(stream);
+        if (*out_is_end) return read_end(reader);
 
         uint64_t offset = stream->summary.bytes;
         struct snapshot_chunk chunk;
@@ -764,9 +858,10 @@ const char *backup_file_recognize(const char *path)
     if (stat(path, &status) != 0 || !S_ISREG(status.st_mode)) return NULL;
     FILE *in = fopen(path, "rbe");
     if (in == NULL) return "not readable, and may be a backup";
-    uint8_t head[BACKUP_HEAD_BYTES];
+    uint8_t head[ETCD_SNAPSHOT_START_BYTES] = {};
     size_t count = fread(head, 1, sizeof head, in);
     (void)fclose(in); /* The file was only read. */
+    if (etcd_snapshot_is_ours(head)) return "a backup that etcdctl has saved";
     for (size_t i = 0; i < TL_COUNT_OF(kinds); i++) {
         if (bytes_have_prefix(bytes_make(head, count), bytes_of(kinds[i].magic)))
             return kinds[i].description;

@@ -34,7 +34,8 @@ static bool decode_journals(struct backup_input *input)
     return true;
 }
 
-bool backup_input_open(struct backup_input *out_input, const char *verb, const char *name, int fd)
+bool backup_input_open(struct backup_input *out_input, const char *verb, const char *name, int fd,
+                       bool is_verified)
 {
     *out_input = (struct backup_input){.verb = verb, .name = name, .in = duplicate(fd)};
     struct stat status;
@@ -47,6 +48,7 @@ bool backup_input_open(struct backup_input *out_input, const char *verb, const c
         out_input->bytes = (uint64_t)(status.st_size - out_input->start);
     }
     out_input->reader = backup_reader_create(out_input->in);
+    if (is_verified) backup_reader_check_enclosure(out_input->reader);
     if (backup_reader_begin(out_input->reader) == TL_OK) return decode_journals(out_input);
     return fail(out_input, backup_reader_summary(out_input->reader)->reason);
 }

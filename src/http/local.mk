@@ -42,6 +42,7 @@ libhttp_a_SOURCES += \
     src/http/etcd/list.c \
     src/http/etcd/queue.c src/http/etcd/queue.h \
     src/http/etcd/reads.c \
+    src/http/etcd/snapshot.c \
     src/http/etcd/sorter.c src/http/etcd/sorter.h \
     src/http/etcd/stream.c \
     src/http/etcd/txn.c \

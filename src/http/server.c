@@ -289,7 +289,7 @@ static void maybe_closed(struct http_server *server)
     check(server);
     if (server->state != SERVER_CLOSING) return;
     if (server->listeners_count > 0 || server->connections_count > 0) return;
-    if (logins_is_hashing(server)) return;
+    if (logins_is_hashing(server) || server->encoding_count > 0) return;
     if (uv_is_closing((const uv_handle_t *)&server->close_timer)) return;
     uv_handle_t *const handles[] = {
         (uv_handle_t *)&server->close_timer,  (uv_handle_t *)&server->awaiting_timer,

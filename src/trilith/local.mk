@@ -68,7 +68,7 @@ libcli_a_SOURCES += src/trilith/export/export.c src/trilith/export/export_backup
     src/trilith/export/export_backup.h src/trilith/export/export_file.c src/trilith/export/export_file.h \
     src/trilith/export/history.c src/trilith/export/history_reader.c src/trilith/export/history_reader.h
 libcli_a_SOURCES += src/trilith/export/export_etcd.c src/trilith/export/export_etcd.h \
-    src/trilith/export/bolt_file.c src/trilith/export/bolt_file.h src/trilith/export/disk_sort.c \
+    src/trilith/export/disk_sort.c \
     src/trilith/export/disk_sort.h
 libcli_a_SOURCES += src/trilith/export/export_versions.c src/trilith/export/export_versions.h
 libcli_a_SOURCES += src/trilith/versions/changes.c src/trilith/versions/indexes.c src/trilith/versions/indexes.h \

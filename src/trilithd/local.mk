@@ -9,7 +9,7 @@ trilithd_SOURCES += src/trilithd/notify.c src/trilithd/notify.h src/trilithd/bac
     src/trilithd/backoff.h src/trilithd/machine.c src/trilithd/machine.h src/trilithd/write_hooks.c
 trilithd_SOURCES += src/trilithd/heap.c src/trilithd/heap.h
 trilithd_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS)
-trilithd_LDADD = libhttp.a libnet.a libnode.a libdiagnosis.a libplacement.a libkv.a libstore.a libraft.a libwire.a \
+trilithd_LDADD = libhttp.a libbackup.a libnet.a libnode.a libdiagnosis.a libplacement.a libkv.a libstore.a libraft.a libwire.a \
     libsecurity.a libencoding.a libbase.a $(OPENSSL_LIBS) \
     $(H2O_LIBS) $(UV_LIBS) $(LMDB_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) \
     $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) -lpthread -lm -ldl

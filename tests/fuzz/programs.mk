@@ -50,7 +50,7 @@ $(fuzz_programs): fuzz.build/%: fuzz.build/tests/fuzz/%.o $(call fuzz_objects,$(
 # The command line and the server have functions of the same names, so no program links both.
 cli_replays = fuzz.build/replay_backup fuzz.build/replay_client
 $(cli_replays): libcli.a libbackup.a libdiagnosis.a libtrilith.a
-$(filter-out $(cli_replays),$(replay_programs)): libhttp.a libnet.a libdiagnosis.a
+$(filter-out $(cli_replays),$(replay_programs)): libhttp.a libbackup.a libnet.a libdiagnosis.a
 $(replay_programs): fuzz.build/replay_%: fuzz.build/tests/fuzz/fuzz_%.o libstore.a libwire.a libsecurity.a \
     libencoding.a libbase.a
 

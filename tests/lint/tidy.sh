@@ -78,9 +78,10 @@ errors=$(
                 print where name " is confined to: " confined[name]
             if (name ~ /^openssl\// && !listed("security client backup trilith", module))
                 print where "OpenSSL is confined to: security client backup trilith"
-            if (name ~ /^trilith\/backup\// && !listed("backup trilith", module))
-                print where name " is confined to: backup trilith"
-            if (module == "backup" && name ~ /^(\.\.|src|trilith)\// && name !~ /^trilith\/(base|wire|store|kv|backup)\//)
+            if (name ~ /^trilith\/backup\// && !listed("backup http trilith", module))
+                print where name " is confined to: backup http trilith"
+            if (module == "backup" && name ~ /^(\.\.|src|trilith)\// && name !~ /^trilith\/(base|wire|store|kv|backup)\// &&
+                name != "src/encoding/etcd.pb-c.h")
                 print where "layering: backup may not include " name
             # A path must not lead into the folder of another layer, except to the header generated from etcd.proto.
             depth = path[1] == "src" ? split(FILENAME, path, "/") - 3 : 0

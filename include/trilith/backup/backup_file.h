@@ -62,6 +62,8 @@ struct backup_summary {
     uint64_t group_bytes[BACKUP_GROUPS_MAX];      /* each group's size according to its chunk 0 */
     struct buf *conf; /* the configuration of group 0; NULL until that group begins */
     uint64_t bytes;
+    bool is_enclosed; /* true if the backup is the second part of a file of etcd_snapshot.h */
+    bool is_secured;  /* true if such a file comes from a secured cluster */
     char reason[256];
 };
 
@@ -91,6 +93,9 @@ const struct backup_summary *backup_writer_summary(const struct backup_writer *w
  * be later than its checkpoint, if the table was replaced meanwhile. */
 void backup_writer_require_index(struct backup_writer *writer, raft_group group, raft_index index);
 
+/* Returns the size that a group adds to a file, from its chunk 0 and the content of that chunk. */
+uint64_t backup_group_bytes(struct bytes first_chunk, const struct snapshot_info *info);
+
 /* Checks and writes the next chunk. The groups of the head follow each other in ascending order.
  *
  * TL_ERR_INVALID, TL_ERR_NEWER_FORMAT  The chunk is refused, and the writer can continue.
@@ -112,6 +117,10 @@ struct backup_reader;
 struct backup_reader *backup_reader_create(FILE *in);
 void backup_reader_destroy(struct backup_reader *reader); /* accepts NULL */
 const struct backup_summary *backup_reader_summary(const struct backup_reader *reader);
+
+/* Makes the reader check all of a file of etcd_snapshot.h. Otherwise it ignores damage to etcd's
+ * part, which is no reason to refuse a restore. Called before backup_reader_begin(). */
+void backup_reader_check_enclosure(struct backup_reader *reader);
 
 /* Reads and checks the head. After an error of this function or the next one, the reader can only
  * be destroyed.
@@ -166,8 +175,9 @@ struct backup_input {
 };
 
 /* Reads the head at the position of a borrowed descriptor. The caller closes the input in any
- * case. */
-bool backup_input_open(struct backup_input *out_input, const char *verb, const char *name, int fd);
+ * case. is_verified is true if the input is to be checked instead of used. */
+bool backup_input_open(struct backup_input *out_input, const char *verb, const char *name, int fd,
+                       bool is_verified);
 void backup_input_close(struct backup_input *input);
 /* Reads the backup to its end, with a progress bar, and passes each checked item to on_item unless
  * that is NULL. If on_item returns false, so does this function, without a message. */

@@ -57,6 +57,8 @@ static const struct method methods[] = {
     {METHOD("/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", alarm_request, serve_alarm)},
     {METHOD("/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", empty,
             serve_defragment)},
+    {METHOD("/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", empty, serve_snapshot),
+     .is_server_stream = true},
     {METHOD("/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership",
             move_leader_request, serve_move_leader)},
     {METHOD("/grpc.health.v1.Health/Check", NULL, health_request, serve_health_check),
@@ -472,7 +474,6 @@ static enum etcd_status refuse_unknown(const struct exchange *exchange)
         const char *gateway_prefix;
         enum etcd_status status;
     } calls[] = {
-        {"/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", ETCD_USE_BACKUP},
         {"/etcdserverpb.Maintenance/Hash", "maintenance/hash", ETCD_USE_VERIFY},
         {"/etcdserverpb.Cluster/Member", "cluster/member/", ETCD_USE_MEMBERS},
     };

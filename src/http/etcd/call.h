@@ -13,7 +13,8 @@
 #include "message.h"
 #include "trilith/store/revision_scan.h"
 
-#define GRPC_PREFIX_BYTES 5u /* the compressed flag and length before each message */
+#define GRPC_PREFIX_BYTES 5u         /* the compressed flag and length before each message */
+#define ETCD_CLUSTER_VERSION "3.7.0" /* also the version of the storage; see cluster.c */
 
 /* The protobuf numbers of the response fields that are built from pre-encoded elements
  * (message.h). */
@@ -140,8 +141,17 @@ struct etcd_error {
       "the table was not rewritten; the event defrag_failed in the node's log has the reason")     \
     X(ETCD_NO_SERVICE, GRPC_NOT_FOUND, "unknown service; the name of the service must be empty")   \
     X(ETCD_NO_CALL, GRPC_UNIMPLEMENTED, "Trilith does not implement this call; see docs/etcd.md")  \
-    X(ETCD_USE_BACKUP, GRPC_UNIMPLEMENTED,                                                         \
-      "Trilith does not implement this call; use `trilith backup`")                                \
+    X(ETCD_BACKUP_RIGHT, GRPC_PERMISSION_DENIED,                                                   \
+      "etcdserver: permission denied; a snapshot needs the right backup, which `trilith token "    \
+      "set "                                                                                       \
+      "NAME --backup` grants")                                                                     \
+    X(ETCD_BACKUPS_FULL, GRPC_RESOURCE_EXHAUSTED,                                                  \
+      "this node is still sending other backups; try again later, or use another node")            \
+    X(ETCD_BACKUP_QUORUM, GRPC_FAILED_PRECONDITION,                                                \
+      "a snapshot needs a quorum, which this node does not reach; `trilith backup --dir` saves "   \
+      "the directory of a stopped node")                                                           \
+    X(ETCD_BACKUP_FAILED, GRPC_FAILED_PRECONDITION,                                                \
+      "the snapshot was aborted; the event backup_end in the node's log has the reason")           \
     X(ETCD_USE_VERIFY, GRPC_UNIMPLEMENTED,                                                         \
       "Trilith does not implement this call; use `trilith log verify --all`")                      \
     X(ETCD_USE_MEMBERS, GRPC_UNIMPLEMENTED,                                                        \
@@ -411,6 +421,7 @@ void serve_members(struct etcd_call *call);
 void serve_status(struct etcd_call *call);
 void serve_alarm(struct etcd_call *call);
 void serve_defragment(struct etcd_call *call);
+void serve_snapshot(struct etcd_call *call);
 void serve_move_leader(struct etcd_call *call);
 void serve_health_check(struct etcd_call *call);
 void serve_health_watch(struct etcd_call *call);

@@ -6,7 +6,6 @@
  * kubeadm (3.5.24) and the API server (3.5.13) test for patch releases with certain fixes, so the
  * patch number is a recent one. */
 #define ETCD_VERSION "3.7.1"
-#define ETCD_CLUSTER_VERSION "3.7.0" /* also the version of the storage */
 #define URL_BYTES (ADDRESS_BYTES_MAX + 16u)
 
 /* Returns a list with the single URL SCHEME://ADDRESS. */

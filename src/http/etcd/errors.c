@@ -108,6 +108,10 @@ struct etcd_error etcd_error_of_failure(const struct exchange *exchange,
     if (failure == failure_of_refusal(REFUSAL_LOGINS_FULL))
         return (struct etcd_error){GRPC_UNAVAILABLE, failure->message};
 
+    if (failure == failure_of_refusal(REFUSAL_BACKUP_RIGHT) &&
+        !exchange_precedes_confirmation(exchange))
+        return etcd_error_of(exchange, ETCD_BACKUP_RIGHT);
+
     switch (failure->status) {
     case 401:
         return error_of_refused_caller(exchange, failure);

@@ -282,6 +282,7 @@ struct http_server {
     h2o_linklist_t starved;       /* streams that wait for memory, longest wait first */
     h2o_linklist_t lists;         /* large Ranges that are being sent (etcd/list.c) */
     uint32_t lists_waiting_count; /* large Ranges that wait for memory (etcd/list.c) */
+    uint32_t encoding_count;      /* snapshots whose job is on libuv's threads (etcd/snapshot.c) */
     struct view_reader *readers[NODE_GROUPS_MAX]; /* by group; created by the first read */
     /* True once the node has a cluster; the three fields below are then valid. */
     bool has_mode;

@@ -342,6 +342,7 @@ static bool describe_source(struct recover *recover, struct source *source)
     bool is_read = source_open(recover->cli, source, &input) == TRILITH_OK &&
                    backup_input_read(&input, "verify", examine_item, recover) &&
                    check_complete(recover, &backup_reader_summary(input.reader)->head, name);
+    recover->is_secured |= source->is_secured;
     if (is_read) {
         const struct backup_summary *summary = backup_reader_summary(input.reader);
         add_first_members(recover, summary);

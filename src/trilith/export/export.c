@@ -19,11 +19,11 @@
 #include "../backup/backup.h"
 #include "../common/cursor.h"
 #include "../common/retry.h"
-#include "bolt_file.h"
 #include "export_backup.h"
 #include "export_etcd.h"
 #include "export_file.h"
 #include "export_versions.h"
+#include "trilith/backup/etcd_db.h"
 #include "trilith/backup/backup_file.h"
 #include "trilith/base/progress.h"
 #include "trilith/wire/member_set.h"
@@ -254,9 +254,9 @@ static bool check_output(const struct cli *cli, const struct source *source, con
         return backup_check_output(source, path, "an export", bytes_of("{\"key"), 0);
 
     uint8_t magic[sizeof(uint32_t)];
-    put_u32(magic, BOLT_MAGIC);
+    put_u32(magic, ETCD_DB_MAGIC);
     return backup_check_output(source, path, "a snapshot of etcd", bytes_make(magic, sizeof magic),
-                               BOLT_MAGIC_OFFSET);
+                               ETCD_DB_AT_MAGIC);
 }
 
 int cli_export(struct cli *cli)

@@ -3,12 +3,7 @@
  *   sort the keys and leases -> write the database -> compare the source's revision -> append the
  *   hash
  *
- * A snapshot of etcd is a bbolt database followed by its SHA-256 hash. These buckets have rows:
- *
- *   key     revision of the key's last write -> KeyValue
- *   lease   id -> StoredLease
- *   meta    the revision up to which the history is compacted, which etcd also takes as its
- *           current revision if no key has a higher one
+ * A snapshot of etcd is its database followed by the SHA-256 hash of that database.
  */
 
 #include "export_etcd.h"
@@ -22,14 +17,13 @@
 
 #include "../backup/backup.h"
 #include "../source/etcd_client.h"
-#include "bolt_file.h"
 #include "disk_sort.h"
 #include "trilith/backup/backup_merge.h"
+#include "trilith/backup/etcd_db.h"
 #include "trilith/base/size.h"
 #include "trilith/wire/lease.h"
 
 #define DATA_GROUP 1u
-#define REVISION_KEY_BYTES 17u
 #define PAGE_BYTES_MIN 512
 /* The first id of the leases that the export creates. Trilith chooses only lower ids. */
 #define NEW_LEASE_ID_FIRST (2 * LEASE_ID_FIRST)
@@ -67,9 +61,9 @@ struct snapshot {
 
     char cluster_id[HASH_TEXT_BYTES]; /* the label of the file */
     struct output_file output;
-    struct bolt_file *bolt;
+    struct etcd_db *db;
     struct progress progress;
-    uint64_t added_count; /* the keys that the current pass has added to `bolt` */
+    uint64_t added_count; /* the keys that the current pass has added to `db` */
     uint64_t bytes;
     EVP_MD_CTX *hash;
 };
@@ -190,26 +184,6 @@ static uint64_t choose_revision(const struct group_state *state, bool is_current
 
 /* ---- writing the database ---- */
 
-/* Encodes a revision, and the number that distinguishes the writes of one transaction. */
-static struct bytes revision_key_make(uint64_t revision, uint64_t number,
-                                      uint8_t out_space[REVISION_KEY_BYTES])
-{
-    put_u64_be(out_space, revision);
-    out_space[8] = '_';
-    put_u64_be(out_space + 9, number);
-    return bytes_make(out_space, REVISION_KEY_BYTES);
-}
-
-static bool add_message(struct snapshot *snapshot, struct bytes key,
-                        const ProtobufCMessage *message)
-{
-    struct buf *packed = buf_create(protobuf_c_message_get_packed_size(message));
-    packed->count = (uint32_t)protobuf_c_message_pack(message, packed->data);
-    bool is_added = bolt_file_add(snapshot->bolt, key, buf_bytes(packed));
-    buf_release(packed);
-    return is_added;
-}
-
 static int compare_replaced(const void *one, const void *other)
 {
     const struct replaced_lease *a = one, *b = other;
@@ -230,61 +204,35 @@ static uint64_t lease_of(const struct snapshot *snapshot, const struct key_head 
 static bool add_key(void *context, struct bytes sort_key, struct bytes record)
 {
     struct snapshot *snapshot = context;
-    const uint64_t revision = get_u64_be(sort_key.data);
     struct key_head head;
     memcpy(&head, record.data, sizeof head);
-    const struct bytes key = bytes_make(record.data + sizeof head, head.key_bytes);
-    const struct bytes value = bytes_skip(record, sizeof head + key.count);
-
-    Etcd__KeyValue pair = ETCD__KEY_VALUE__INIT;
-    pair.key = (ProtobufCBinaryData){.len = key.count, .data = (uint8_t *)(uintptr_t)key.data};
-    pair.value =
-        (ProtobufCBinaryData){.len = value.count, .data = (uint8_t *)(uintptr_t)value.data};
-    pair.create_revision = (int64_t)head.create_revision;
-    pair.mod_revision = (int64_t)revision;
-    pair.version = (int64_t)head.version;
-    pair.lease = (int64_t)lease_of(snapshot, &head);
-
-    uint8_t space[REVISION_KEY_BYTES];
-    const uint64_t number = snapshot->added_count++;
-    (void)progress_draw(&snapshot->progress, number, snapshot->state->rows_count);
-    return add_message(snapshot, revision_key_make(revision, number, space), &pair.base);
+    const struct etcd_db_key key = {.key = bytes_make(record.data + sizeof head, head.key_bytes),
+                                    .value = bytes_skip(record, sizeof head + head.key_bytes),
+                                    .create_revision = head.create_revision,
+                                    .revision = get_u64_be(sort_key.data),
+                                    .version = head.version,
+                                    .lease = lease_of(snapshot, &head)};
+    (void)progress_draw(&snapshot->progress, snapshot->added_count++, snapshot->state->rows_count);
+    return etcd_db_add_key(snapshot->db, &key);
 }
 
 static bool add_lease(void *context, struct bytes id, struct bytes record)
 {
-    Etcd__StoredLease lease = ETCD__STORED_LEASE__INIT;
-    lease.id = (int64_t)get_u64_be(id.data);
-    memcpy(&lease.ttl, record.data, sizeof lease.ttl);
-    return add_message(context, id, &lease.base);
+    const struct snapshot *snapshot = context;
+    uint64_t ttl_s;
+    memcpy(&ttl_s, record.data, sizeof ttl_s);
+    return etcd_db_add_lease(snapshot->db, get_u64_be(id.data), ttl_s);
 }
 
-static bool fill_buckets(void *context, struct bolt_file *bolt)
+/* Makes one of the database's two passes, with a progress bar that has the given title. */
+static bool add_rows(struct snapshot *snapshot, const char *title)
 {
-    static const char *const first_names[] = {"alarm", "auth", "authRoles", "authUsers", "cluster"};
-    struct snapshot *snapshot = context;
-    snapshot->bolt = bolt;
     snapshot->added_count = 0;
-    snapshot->progress = progress_begin(0, "%s", snapshot->bytes == 0 ? "sort" : "write");
-
-    for (size_t i = 0; i < TL_COUNT_OF(first_names); i++) {
-        bolt_file_end_bucket(bolt, first_names[i]);
-    }
-    bool has_keys = disk_sort_read(&snapshot->keys, add_key, snapshot);
+    snapshot->progress = progress_begin(0, "%s", title);
+    const bool has_keys = disk_sort_read(&snapshot->keys, add_key, snapshot);
     progress_clear(&snapshot->progress);
-    if (!has_keys) return false;
-    bolt_file_end_bucket(bolt, "key");
-    if (!disk_sort_read(&snapshot->leases, add_lease, snapshot)) return false;
-    bolt_file_end_bucket(bolt, "lease");
-    bolt_file_end_bucket(bolt, "members");
-    bolt_file_end_bucket(bolt, "members_removed");
-
-    uint8_t space[REVISION_KEY_BYTES];
-    const struct bytes revision = revision_key_make(snapshot->revision, 0, space);
-    bool is_added = bolt_file_add(bolt, bytes_of("finishedCompactRev"), revision) &&
-                    bolt_file_add(bolt, bytes_of("scheduledCompactRev"), revision);
-    bolt_file_end_bucket(bolt, "meta");
-    return is_added;
+    return has_keys && disk_sort_read(&snapshot->leases, add_lease, snapshot) &&
+           etcd_db_end_pass(snapshot->db);
 }
 
 static bool write_plain(struct snapshot *snapshot, struct bytes bytes)
@@ -301,6 +249,16 @@ static bool write_hashed(void *context, struct bytes bytes)
     struct snapshot *snapshot = context;
     if (EVP_DigestUpdate(snapshot->hash, bytes.data, bytes.count) != 1) abort();
     return write_plain(snapshot, bytes);
+}
+
+static bool write_database(struct snapshot *snapshot)
+{
+    const struct etcd_db_output output = {
+        .write = write_hashed, .context = snapshot, .label = snapshot->cluster_id};
+    snapshot->db = etcd_db_create(&output, snapshot->revision, false);
+    const bool is_written = add_rows(snapshot, "sort") && add_rows(snapshot, "write");
+    etcd_db_destroy(TL_TAKE(&snapshot->db));
+    return is_written;
 }
 
 /* ---- the running source ---- */
@@ -443,9 +401,7 @@ static int write_snapshot(struct snapshot *snapshot, const struct cli *cli,
     snapshot->revision = choose_revision(snapshot->state, is_current);
     store_id_format(&backup_reader_summary(snapshot->input.reader)->head.cluster_id,
                     snapshot->cluster_id);
-    const struct bolt_callbacks callbacks = {fill_buckets, write_hashed, snapshot,
-                                             snapshot->cluster_id};
-    if (!bolt_file_write(&callbacks)) return TRILITH_ERROR;
+    if (!write_database(snapshot)) return TRILITH_ERROR;
 
     /* etcd refuses a snapshot without its hash, so this check protects a pipe too. */
     int code = is_current ? check_unchanged(cli, source, snapshot->state->revision) : TRILITH_OK;
@@ -471,7 +427,7 @@ static bool check_not_database(const char *path)
 /* Reads the cluster's id from a snapshot. A snapshot that etcd has written has none. */
 static void identify_snapshot(FILE *in, char out_id[HASH_TEXT_BYTES])
 {
-    if (pread(fileno(in), out_id, HASH_TEXT_BYTES - 1, BOLT_LABEL_OFFSET) < 0) out_id[0] = '\0';
+    if (pread(fileno(in), out_id, HASH_TEXT_BYTES - 1, ETCD_DB_AT_LABEL) < 0) out_id[0] = '\0';
 }
 
 int export_etcd(struct cli *cli, struct source *source, const char *path)

@@ -142,7 +142,9 @@ int source_open(struct cli *cli, struct source *source, struct backup_input *out
 
     /* The input gets a stream of its own, which shares only the position. */
     if (source->start >= 0) (void)lseek(fileno(source->in), source->start, SEEK_SET);
-    if (backup_input_open(out_input, report_verb(), source->name, fileno(source->in)))
-        return TRILITH_OK;
-    return TRILITH_ERROR;
+    if (!backup_input_open(out_input, report_verb(), source->name, fileno(source->in),
+                           source->is_verified))
+        return TRILITH_ERROR;
+    source->is_secured |= backup_reader_summary(out_input->reader)->is_secured;
+    return TRILITH_OK;
 }

@@ -41,7 +41,7 @@ struct source {
     FILE *in;         /* the backup, after source_fetch(); owned */
     off_t start;      /* the backup's offset in `in`; -1 in a pipe */
     bool is_partial;  /* true if damaged data or unavailable groups were left out */
-    bool is_secured;  /* true if the source is the directory of a node that has used a secret */
+    bool is_secured;  /* true if the source is known to be from a node that has used a secret */
     bool has_changed; /* true if etcd has left the revision that was read */
     /* the options that select the same state of the archive at any later time; empty without
      * --until */

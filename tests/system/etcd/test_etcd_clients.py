@@ -194,10 +194,7 @@ def test_a_refused_call_names_its_replacement(nodes, tmp_path):
     ctl.fails("`trilith backup`", "snapshot", "save", str(tmp_path / "snapshot"))
     ctl.fails("`trilith members`", "member", "remove", "1")
     ctl.fails("`trilith log verify --all`", "endpoint", "hashkv")
-    for name, advice in (
-        ("maintenance/snapshot", "`trilith backup`"),
-        ("maintenance/downgrade", "docs/etcd.md"),
-    ):
+    for name, advice in (("maintenance/downgrade", "docs/etcd.md"),):
         response = nodes[0].request("POST", f"/v3/{name}", "{}")
         assert response.status == 501 and advice in response.json()["message"]
 

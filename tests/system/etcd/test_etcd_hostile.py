@@ -212,7 +212,7 @@ def test_malformed_and_oversized_protobuf_is_refused(node):
             data = bytearray(whole)
             data[generator.randrange(5, len(data))] = generator.randrange(256)
             assert client.start("txn", bytes(data)).result().get("code") != UNAVAILABLE, data
-        for path in ("KV/None", "KV", "", "KV/Range/", "Maintenance/Snapshot"):
+        for path in ("KV/None", "KV", "", "KV/Range/", "Maintenance/Downgrade"):
             number = client.begin(
                 fields_of("POST", f"/etcdserverpb.{path}", ("content-type", "application/grpc")),
                 framed(b""),

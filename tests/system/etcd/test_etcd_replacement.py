@@ -352,6 +352,11 @@ def test_clients_keep_running(site, has_users, goes_back):
                 program.check_watches()
             assert f"keepalived with TTL({TTL_S})" in program.renewer.read_lines()[0]
             program.check_holders(admin)
+        if not goes_back:
+            job = site.admin if has_users else site.named
+            Etcdctl([last], "--cert", job.file, "--key", job.key_file)(
+                "snapshot", "save", f"{site.dir}/job.db"
+            )
         if has_users:
             site.etcdctl(site.named).fails("permission denied", "get", "other")
 

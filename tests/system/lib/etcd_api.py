@@ -113,9 +113,10 @@ AUTH_CALLS = {
     )
 }
 CALLS |= AUTH_CALLS
-# The gateway lacks RangeStream.
+# The gateway lacks RangeStream, and its client here lacks Snapshot.
 GRPC_CALLS = CALLS | {
-    "range_stream": ("/etcdserverpb.KV/RangeStream", None, "RangeRequest", "RangeStreamResponse")
+    "range_stream": ("/etcdserverpb.KV/RangeStream", None, "RangeRequest", "RangeStreamResponse"),
+    "snapshot": ("/etcdserverpb.Maintenance/Snapshot", None, "Empty", "SnapshotResponse"),
 }
 STREAMS = ("watch", "keepalive")
 

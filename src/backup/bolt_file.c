@@ -14,14 +14,18 @@
 
 #include <stdio.h>
 
+#include "trilith/base/alloc.h"
 #include "trilith/base/codec.h"
 #include "trilith/base/strbuf.h"
 
 #define BOLT_VERSION 2u
-#define PAGE_BYTES 4096u
+#define PAGE_BYTES ETCD_DB_PAGE_BYTES
+/* A leaf has several pages, because values of about 1 KB would leave a quarter of a single page
+ * empty. bbolt splits such a leaf when it changes it. */
+#define LEAF_BYTES (8u * PAGE_BYTES)
 #define PAGE_HEAD_BYTES 16u
 #define ELEMENT_BYTES 16u
-#define ELEMENTS_MAX (PAGE_BYTES / ELEMENT_BYTES)
+#define ELEMENTS_MAX ((PAGE_BYTES - PAGE_HEAD_BYTES) / ELEMENT_BYTES)
 #define ELEMENT_IS_BUCKET 1u
 #define META_PAGES_COUNT 2u
 #define META_HASHED_BYTES 56u
@@ -45,10 +49,11 @@ struct level {
 };
 
 struct bolt_file {
-    const struct bolt_callbacks *callbacks;
+    const struct etcd_db_output *output;
     bool is_writing; /* false in the first pass, which only counts the pages */
     bool has_failed;
     uint64_t pages_count;
+    uint64_t root; /* the root of the last tree, according to the first pass */
     uint32_t leaf_flags;
     struct level levels[LEVELS_MAX]; /* the leaf is at level 0 */
     struct strbuf values;            /* the values of the leaf's elements */
@@ -60,7 +65,7 @@ struct bolt_file {
 static void emit(struct bolt_file *file, const void *data, size_t count)
 {
     if (!file->is_writing || file->has_failed || count == 0) return;
-    file->has_failed = !file->callbacks->write(file->callbacks->context, bytes_make(data, count));
+    file->has_failed = !file->output->write(file->output->context, bytes_make(data, count));
 }
 
 static void put_page_head(uint8_t *at, uint64_t number, enum page_kind kind, uint32_t count,
@@ -73,7 +78,7 @@ static void put_page_head(uint8_t *at, uint64_t number, enum page_kind kind, uin
 }
 
 /* Writes the elements of a level as a page, and empties the level. Returns the element that refers
- * to that page. A leaf with a large value extends over several pages. */
+ * to that page. */
 static struct element write_page(struct bolt_file *file, uint32_t height)
 {
     static const uint8_t zeros[PAGE_BYTES];
@@ -103,7 +108,7 @@ static struct element write_page(struct bolt_file *file, uint32_t height)
     emit(file, head, (size_t)(at - head));
 
     struct bytes values = strbuf_bytes(&file->values);
-    for (uint32_t i = 0; i < level->count; i++) {
+    for (uint32_t i = 0; i < level->count && file->is_writing; i++) {
         emit(file, level->elements[i].key, level->elements[i].key_bytes);
         emit(file, values.data, level->elements[i].value_bytes);
         values = bytes_skip(values, level->elements[i].value_bytes);
@@ -129,20 +134,20 @@ static uint64_t hash_fnv1a(struct bytes bytes)
     return hash;
 }
 
-static void write_meta_page(struct bolt_file *file, uint64_t number, uint64_t root)
+static void write_meta_page(struct bolt_file *file, uint64_t number)
 {
     uint8_t page[PAGE_BYTES] = {}, *meta = page + PAGE_HEAD_BYTES;
     put_page_head(page, number, PAGE_META, 0, 1);
-    put_u32(meta, BOLT_MAGIC);
+    put_u32(meta, ETCD_DB_MAGIC);
     put_u32(meta + 4, BOLT_VERSION);
     put_u32(meta + 8, PAGE_BYTES);
-    put_u64(meta + 16, root);
+    put_u64(meta + 16, file->root);
     put_u64(meta + 32, NO_FREE_LIST);
     put_u64(meta + 40, file->pages_count);
     put_u64(meta + 48, number); /* the transaction, whose parity selects its meta page */
     put_u64(meta + META_HASHED_BYTES, hash_fnv1a(bytes_make(meta, META_HASHED_BYTES)));
-    (void)snprintf((char *)page + BOLT_LABEL_OFFSET, PAGE_BYTES - BOLT_LABEL_OFFSET, "%s",
-                   file->callbacks->label);
+    (void)snprintf((char *)page + ETCD_DB_AT_LABEL, PAGE_BYTES - ETCD_DB_AT_LABEL, "%s",
+                   file->output->label);
     emit(file, page, sizeof page);
 }
 
@@ -166,7 +171,10 @@ static void add_element(struct bolt_file *file, uint32_t height, struct element 
 {
     TL_ASSERT(height < LEVELS_MAX);
     struct level *level = &file->levels[height];
-    if (level->count > 0 && PAGE_HEAD_BYTES + level->bytes + element_bytes(&element) > PAGE_BYTES) {
+    const size_t bytes = PAGE_HEAD_BYTES + level->bytes + element_bytes(&element);
+    const bool fits =
+        level->count < ELEMENTS_MAX && bytes <= (height == 0 ? LEAF_BYTES : PAGE_BYTES);
+    if (level->count > 0 && !fits) {
         /* bbolt panics if it rebalances the only child of a branch. So a full branch leaves its
          * last child to the next branch, which may get no more than the new element. */
         const struct element last = level->elements[level->count - 1];
@@ -191,13 +199,12 @@ static uint64_t end_tree(struct bolt_file *file)
     }
 }
 
-bool bolt_file_add(struct bolt_file *file, struct bytes key, struct bytes value)
+void bolt_file_add(struct bolt_file *file, struct bytes key, struct bytes value)
 {
     struct element element = element_make(key);
     element.value_bytes = (uint32_t)value.count;
     add_element(file, 0, element);
-    strbuf_add(&file->values, value);
-    return !file->has_failed;
+    if (file->is_writing) strbuf_add(&file->values, value);
 }
 
 void bolt_file_end_bucket(struct bolt_file *file, const char *name)
@@ -209,38 +216,60 @@ void bolt_file_end_bucket(struct bolt_file *file, const char *name)
 
 /* ---- the file ---- */
 
-/* Builds all trees, and sets *out_root to the root of the tree that lists the buckets. */
-static bool build_trees(struct bolt_file *file, uint64_t *out_root)
+struct bolt_file *bolt_file_create(const struct etcd_db_output *output)
 {
+    struct bolt_file *file = xcalloc(1, sizeof *file);
+    file->output = output;
     file->pages_count = META_PAGES_COUNT;
-    file->leaf_flags = 0;
-    strbuf_cut(&file->buckets, 0);
-    if (!file->callbacks->fill(file->callbacks->context, file)) return false;
+    return file;
+}
 
+void bolt_file_destroy(struct bolt_file *file)
+{
+    strbuf_clear(&file->values);
+    strbuf_clear(&file->buckets);
+    free(file);
+}
+
+bool bolt_file_is_counting(const struct bolt_file *file)
+{
+    return !file->is_writing;
+}
+
+bool bolt_file_has_failed(const struct bolt_file *file)
+{
+    return file->has_failed;
+}
+
+/* Writes the tree that lists the buckets, and returns its root. */
+static uint64_t list_buckets(struct bolt_file *file)
+{
     file->leaf_flags = ELEMENT_IS_BUCKET;
     const struct element *buckets = (const void *)file->buckets.data;
     for (size_t i = 0; i < file->buckets.count / sizeof *buckets; i++) {
         uint8_t value[16] = {}; /* the root, and a sequence number that etcd does not use */
         put_u64(value, buckets[i].child);
-        (void)bolt_file_add(file, bytes_make(buckets[i].key, buckets[i].key_bytes),
-                            bytes_make(value, sizeof value));
+        bolt_file_add(file, bytes_make(buckets[i].key, buckets[i].key_bytes),
+                      bytes_make(value, sizeof value));
     }
-    *out_root = end_tree(file);
-    return !file->has_failed;
+    const uint64_t root = end_tree(file);
+    file->leaf_flags = 0;
+    strbuf_cut(&file->buckets, 0);
+    return root;
 }
 
-bool bolt_file_write(const struct bolt_callbacks *callbacks)
+uint64_t bolt_file_end_pass(struct bolt_file *file)
 {
-    struct bolt_file file = {.callbacks = callbacks};
-    uint64_t root, written_root;
-    bool is_written = build_trees(&file, &root);
-    if (is_written) {
-        file.is_writing = true;
-        for (uint64_t i = 0; i < META_PAGES_COUNT; i++) write_meta_page(&file, i, root);
-        is_written = build_trees(&file, &written_root);
-        TL_ASSERT(!is_written || written_root == root);
+    const uint64_t root = list_buckets(file);
+    const uint64_t bytes = file->pages_count * PAGE_BYTES;
+    if (file->is_writing) {
+        TL_ASSERT(root == file->root);
+        return bytes;
     }
-    strbuf_clear(&file.values);
-    strbuf_clear(&file.buckets);
-    return is_written;
+
+    file->root = root;
+    file->is_writing = true;
+    for (uint64_t i = 0; i < META_PAGES_COUNT; i++) write_meta_page(file, i);
+    file->pages_count = META_PAGES_COUNT;
+    return bytes;
 }
