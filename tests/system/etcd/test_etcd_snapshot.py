@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lib.backups import expect, flip, restore_target, rows_of_node, verify
+from lib.backups import expect, filled_cluster, flip, restore_target, rows_of_node, verify
 from lib.cluster import Cluster, program
 from lib.etcd_api import (
     DENIED,
@@ -130,7 +130,7 @@ def test_the_job_of_kubeadm_runs_under_writes(new_cluster, tmp_path):
     keep_versions(leader, "app/", 5)
     for value in ("first secret", "second secret"):
         leader.put("app/setting", value, {"Content-Type": "text/x-setting"})
-    with Grpc(leader, cluster.keys.root_token) as client:
+    with Grpc(leader, cluster.keys.root) as client:
         lease = client.must("grant", TTL=900)["ID"]
         client.must("put", key=b"app/leased", lease=lease)
         wanted = client.must("range", **prefix(b"app/"))["kvs"]
@@ -150,7 +150,7 @@ def test_the_job_of_kubeadm_runs_under_writes(new_cluster, tmp_path):
     expect(0, "Restored", [new], "--secret-file", target.keys.secret_file, "restore", path)
     with Grpc(new, reader) as client:
         assert client.must("range", **prefix(b"app/"))["kvs"] == wanted
-    with Grpc(new, target.keys.root_token) as client:
+    with Grpc(new, target.keys.root) as client:
         assert client.must("timetolive", ID=lease, keys=True)["keys"] == [b"app/leased"]
     assert status_with(new, reader) == 200 and new.get("last").revision == last
     assert new.get("app/setting").headers["Content-Type"] == "text/x-setting"
@@ -167,7 +167,7 @@ def test_secured_data_does_not_become_open(new_cluster, tmp_path):
     cluster = new_cluster(1, secured=True)
     node = cluster.nodes[0]
     node.put("password", "granite")
-    path = save(node, "--user", f"root:{cluster.keys.root_token}")
+    path = save(node, "--user", f"root:{cluster.keys.root}")
     assert status_of(path)["totalKey"] >= 1
 
     expect(1, "add --open", [], "export", "--format", "etcd", path, tmp_path / "exported")
@@ -248,12 +248,13 @@ def test_an_empty_cluster_has_a_snapshot(new_cluster):
         assert "kvs" not in client.must("range", **ALL)
 
 
-def test_restore_and_recover_need_only_the_backup(filled, new_cluster, tmp_path):
-    data, path = save(filled.nodes[0]).read_bytes(), tmp_path / "damaged.db"
-    wanted = list(rows_of_node(filled.nodes[0]))
-    path.write_bytes(flip(data, 10 * PAGE))
+def test_restore_and_recover_need_only_the_backup(new_cluster, tmp_path):
+    path = tmp_path / "damaged.db"
+    with filled_cluster(1, 5000) as lost:
+        path.write_bytes(flip(save(lost.nodes[0]).read_bytes(), 10 * PAGE))
+        wanted = list(rows_of_node(lost.nodes[0]))
     expect(1, "etcd's part of the file is damaged", [], "verify", path)
-    with restore_target(1, "--max-value-size", "2MiB") as target:
+    with restore_target(1) as target:
         expect(0, "Restored", target.nodes, "restore", "-", input=path.read_bytes())
         assert list(rows_of_node(target.nodes[0])) == wanted
 
@@ -335,7 +336,7 @@ def test_a_stopping_node_and_a_removed_token_end_the_stream(new_cluster):
         expect_error(message, DENIED)
         assert size < 2 * MIB
 
-    with Grpc(node, cluster.keys.root_token) as client:
+    with Grpc(node, cluster.keys.root) as client:
         client.start("snapshot", message_of("snapshot", {}))
         client.sync()
         stop(node)
