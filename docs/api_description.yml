@@ -2938,6 +2938,14 @@ paths:
                   tokens: {type: array, items: {$ref: '#/components/schemas/ListedToken'}}
                   roles: {type: array, items: {$ref: '#/components/schemas/ListedRole'}}
                   blocked_names: {type: array, items: {$ref: '#/components/schemas/TokenName'}}
+                  uses:
+                    type: object
+                    description: What the members know about the uses of tokens; absent at a node that is too old
+                    required: [missing, since_ms, root_clients]
+                    properties:
+                      missing: {type: array, items: {type: string}, description: The members that have not reported their uses}
+                      since_ms: {type: integer, format: int64, description: Unix time in milliseconds since which the other members know all uses}
+                      root_clients: {$ref: '#/components/schemas/TokenClients'}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -4505,6 +4513,19 @@ components:
         created_ms: {type: integer, format: int64, description: Unix time in milliseconds of the creation or the last rotation; absent if unknown}
         expires_ms: {$ref: '#/components/schemas/TokenExpiry'}
         overlap_end_ms: {type: integer, format: int64, description: Unix time in milliseconds until which an earlier text is valid; absent if none is}
+        last_used_ms: {type: integer, format: int64, description: Unix time in milliseconds of the last known use; absent if there is none}
+        clients: {$ref: '#/components/schemas/TokenClients'}
+    TokenClients:
+      type: array
+      description: The last clients of a token, the most recent first
+      maxItems: 8
+      items:
+        type: object
+        required: [address, last_used_ms]
+        properties:
+          address: {type: string, description: The IP address}
+          certificate: {type: string, description: The common name; only for the token for any certificate}
+          last_used_ms: {type: integer, format: int64}
     ListedRole:
       type: object
       required: [name, read, write, read_keys, write_keys]

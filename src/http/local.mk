@@ -65,6 +65,7 @@ libhttp_a_SOURCES += \
     src/http/exchange/stream.c \
     src/http/exchange/token_cache.c \
     src/http/exchange/token_index.c \
+    src/http/exchange/token_uses.c src/http/exchange/token_uses.h \
     src/http/exchange/write.c
 
 libhttp_a_SOURCES += \
@@ -84,11 +85,12 @@ libhttp_a_SOURCES += \
 
 libhttp_a_SOURCES += \
     src/http/overview/cluster_events.c src/http/overview/cluster_events.h \
-    src/http/overview/event_file.c src/http/overview/event_file.h \
+    src/http/overview/info_file.c src/http/overview/info_file.h \
     src/http/overview/inquirer.c \
     src/http/overview/observer.c \
     src/http/overview/overview.c src/http/overview/overview.h \
-    src/http/overview/recorder.c
+    src/http/overview/recorder.c \
+    src/http/overview/use_keeper.c
 
 libhttp_a_SOURCES += \
     src/http/protocol/chunks.c src/http/protocol/chunks.h \

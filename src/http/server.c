@@ -75,6 +75,7 @@ static void on_sample_timer(uv_timer_t *timer)
     recorder_sample(server);
     observer_check(server);
     observer_save(server);
+    use_keeper_sample(server);
     inquirer_expire(server);
 }
 
@@ -94,6 +95,7 @@ static void open_overview(struct http_server *server)
 {
     recorder_create(server);
     observer_create(server);
+    use_keeper_open(server);
     inquirer_create(server);
     const struct inquiry_handlers handlers = {
         .context = server, .on_inquiry = on_inquiry, .on_end = inquirer_on_end};
@@ -341,6 +343,7 @@ void http_server_destroy(struct http_server *server)
     http1_destroy(server);
     audit_maybe_end_intervals(server);
     inquirer_destroy(server);
+    use_keeper_close(server);
     observer_destroy(server);
     recorder_destroy(server);
     free(server->logins);

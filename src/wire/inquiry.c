@@ -40,7 +40,7 @@ enum tl_err inquiry_decode(struct bytes payload, struct inquiry *out_inquiry)
     store_id_read(&reader, &inquiry.to);
     inquiry.body = read_bytes(&reader, reader_left(&reader));
 
-    if (reader.failed || kind < INQUIRY_REPORT || kind > INQUIRY_STOPPING) return TL_ERR_INVALID;
+    if (reader.failed || kind < INQUIRY_REPORT || kind > INQUIRY_TOKEN_USES) return TL_ERR_INVALID;
     if (inquiry.group >= (kind == INQUIRY_HISTORY ? GENESIS_GROUPS_MAX : 1u) ||
         inquiry.body.count > (kind == INQUIRY_FAULT ? INQUIRY_BODY_BYTES_MAX : 0u)) {
         return TL_ERR_INVALID;

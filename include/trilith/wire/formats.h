@@ -23,10 +23,11 @@
 #define FORMATS_KEPT_RECORDS 9u /* the first version that evicts no idempotency record early */
 #define FORMATS_LONG_PARTS 9u   /* the first version with compound transactions across tablets */
 
-#define FORMATS_REPEATS 10u   /* the first version in which equal writes make one version */
-#define FORMATS_PURGES 10u    /* the first version in which a purge hides values of the history */
-#define FORMATS_LOG_AGES 10u  /* the first version that forgets a deleted key by log time too */
-#define FORMATS_READ_ONLY 10u /* the first version in which a group can be read-only */
+#define FORMATS_REPEATS 10u    /* the first version in which equal writes make one version */
+#define FORMATS_PURGES 10u     /* the first version in which a purge hides values of the history */
+#define FORMATS_LOG_AGES 10u   /* the first version that forgets a deleted key by log time too */
+#define FORMATS_TOKEN_USES 10u /* the first version with the inquiry for the uses of tokens */
+#define FORMATS_READ_ONLY 10u  /* the first version in which a group can be read-only */
 
 /* The version that a peer must know, because an upgrade must not skip a version. */
 #define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)

@@ -20,7 +20,8 @@ enum inquiry_kind {
     INQUIRY_HISTORY = 2,
     INQUIRY_EVENTS = 3,
     INQUIRY_FAULT = 4,
-    INQUIRY_STOPPING = 5, /* the sender's planned stop */
+    INQUIRY_STOPPING = 5,   /* the sender's planned stop */
+    INQUIRY_TOKEN_USES = 6, /* only for a member that supports FORMATS_TOKEN_USES */
 };
 
 struct inquiry {

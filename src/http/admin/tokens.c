@@ -8,6 +8,8 @@
 
 #include <jansson.h>
 
+#include "../overview/overview.h"
+
 #define RIGHTS_SUFFIX "/rights"
 #define ROTATE_SUFFIX "/rotate"
 
@@ -322,9 +324,44 @@ static void add_token_fields(struct text *text, const struct token *token, uint6
     add_time(text, "overlap_end_ms", token_overlap_end_ms(token, now_ms));
 }
 
-static void serve_list(struct exchange *exchange)
+/* Adds the array of a token's clients. `use` is NULL if there are none. */
+static void add_clients(struct text *text, const char *name, const struct token_use *use)
 {
-    if (!exchange_expect_query(exchange, NULL, 0)) return;
+    json_begin_array(text, name);
+    for (uint32_t i = 0; use != NULL && i < use->clients_count; i++) {
+        const struct token_client *client = &use->clients[i];
+        json_begin_object(text, NULL);
+        json_write_string(text, "address", bytes_of(client->address));
+        if (client->certificate[0] != '\0')
+            json_write_string(text, "certificate", bytes_of(client->certificate));
+        json_write_u64(text, "last_used_ms", client->time_ms);
+        json_end_object(text);
+    }
+    json_end_array(text);
+}
+
+/* Merges the members' uses of tokens, and adds the member `uses`, which says what they cover. */
+static void merge_uses(struct exchange *exchange, const struct round *round, struct text *text,
+                       struct token_uses *out_uses)
+{
+    json_begin_object(text, "uses");
+    json_begin_array(text, "missing");
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
+        const struct respondent *respondent = &round->respondents[i];
+        if (!respondent_is_reachable(round, respondent))
+            json_write_string(text, NULL, bytes_of(respondent->address));
+        if (respondent->reply == NULL) continue;
+        token_uses_merge(out_uses, buf_bytes(respondent->reply));
+        exchange_use_turn(exchange, respondent->reply->count);
+    }
+    json_end_array(text);
+    json_write_u64(text, "since_ms", out_uses->since_ms);
+    add_clients(text, "root_clients", token_uses_find(out_uses, TOKEN_ROOT_NAME));
+    json_end_object(text);
+}
+
+static void respond_list(struct exchange *exchange, struct round *round, const void *)
+{
     if (!token_cache_refresh(exchange->server)) {
         respond_failure(exchange, failure_of_err(TL_ERR_STARTING));
         return;
@@ -333,13 +370,20 @@ static void serve_list(struct exchange *exchange)
     const struct token_cache *cache = &exchange->server->tokens;
     struct text text = respond_make_text(exchange, HTTP_SMALL_BYTES);
     uint64_t now_ms = http_clock_ms();
+    [[gnu::cleanup(token_uses_clear)]] struct token_uses uses = {};
     json_begin_document(&text);
+    merge_uses(exchange, round, &text, &uses);
     json_begin_array(&text, "tokens");
     for (uint32_t i = 0; i < cache->count; i++) {
         const struct stored_token *stored = cache->slots[i].stored;
         json_begin_object(&text, NULL);
         json_write_plain(&text, "name", stored->name);
         add_token_fields(&text, &stored->token, now_ms);
+        const struct token_use *use = token_uses_find(&uses, stored->name);
+        if (use != NULL) {
+            json_write_u64(&text, "last_used_ms", use->clients[0].time_ms);
+            add_clients(&text, "clients", use);
+        }
         json_end_object(&text);
     }
 
@@ -423,7 +467,8 @@ void tokens_serve(struct exchange *exchange)
     if (exchange->method == METHOD_POST) {
         serve_create(exchange);
     } else if (exchange->method == METHOD_GET || exchange->method == METHOD_HEAD) {
-        serve_list(exchange);
+        if (exchange_expect_query(exchange, NULL, 0))
+            inquirer_ask(exchange, INQUIRY_TOKEN_USES, 0, respond_list, NULL);
     } else if (exchange->method == METHOD_DELETE) {
         serve_remove_expired(exchange);
     } else {

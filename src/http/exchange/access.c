@@ -190,7 +190,7 @@ static bool is_foreign_bearer(struct bytes authorization)
            !bytes_have_prefix(authorization, bytes_of(TOKEN_TEXT_PREFIX));
 }
 
-enum refusal access_identify(struct http_server *server, const struct claim *claim,
+static enum refusal identify(struct http_server *server, const struct claim *claim,
                              struct stored_token **out_token)
 {
     *out_token = NULL;
@@ -216,6 +216,35 @@ enum refusal access_identify(struct http_server *server, const struct claim *cla
     bool is_anonymous = refusal == REFUSAL_NO_TOKEN || refusal == REFUSAL_BAD_CERTIFICATE ||
                         refusal == REFUSAL_NAMELESS_CERTIFICATE;
     return is_open && is_anonymous ? REFUSAL_NONE : refusal;
+}
+
+/* Records the use of a token, unless the connection has done so since the last sample. */
+static void record_use(struct http_server *server, const struct claim *claim,
+                       const struct stored_token *stored)
+{
+    struct http_remote *remote = claim->remote;
+    if (remote->used_token == stored && remote->used_sample == server->samples_count) return;
+    remote->used_token = stored;
+    remote->used_sample = server->samples_count;
+
+    struct token_client client = {.time_ms = TL_MIN(http_clock_ms(), TOKEN_TIME_MS_MAX)};
+    const char *port = strrchr(remote->address, ':');
+    memcpy(client.address, remote->address,
+           port != NULL ? (size_t)(port - remote->address) : strlen(remote->address));
+    if (stored->token.is_any_certificate && claim->tls != NULL) {
+        const char *name;
+        (void)credentials_client_name(server->options.credentials, claim->tls, &name);
+        if (token_name_is_valid(bytes_of(name))) memcpy(client.certificate, name, strlen(name) + 1);
+    }
+    token_uses_add(&server->uses, stored->name, &client);
+}
+
+enum refusal access_identify(struct http_server *server, const struct claim *claim,
+                             struct stored_token **out_token)
+{
+    enum refusal refusal = identify(server, claim, out_token);
+    if (refusal == REFUSAL_NONE && *out_token != NULL) record_use(server, claim, *out_token);
+    return refusal;
 }
 
 /* ---- refusals ---- */

@@ -18,6 +18,7 @@
 #include "../syntax/syntax.h"
 #include "renewal.h"
 #include "saturation.h"
+#include "token_uses.h"
 #include "trilith/base/clock.h"
 #include "trilith/base/list.h"
 #include "trilith/net/faults.h"
@@ -306,7 +307,9 @@ struct http_server {
     h2o_linklist_t streams;       /* streamed responses, sorted by the time of their next tick */
     uv_timer_t stream_timer;      /* the timer for the first tick in `streams` */
     struct token_cache tokens;
-    struct logins *logins; /* owned; NULL until the first password arrives */
+    struct token_uses uses;
+    struct info_file *uses_file; /* owned by overview/use_keeper.c; NULL without a secret file */
+    struct logins *logins;       /* owned; NULL until the first password arrives */
     struct audit_limit audit[AUDIT_KINDS_COUNT];
     struct recent_certificates certificates;
     int64_t due_logged_period; /* the last period in which a certificate was logged as due */
@@ -342,6 +345,9 @@ struct http_remote {
     char address[LISTEN_ADDRESS_TEXT_BYTES]; /* IP:PORT; set only on a node with a secret file */
     enum refusal certificate_refusal; /* the result of the last check of the client's certificate */
     enum refusal token_refusal;       /* the result of the last check of a token or ticket */
+    /* The token whose use was last recorded, only for comparisons, and the sample of that time. */
+    const void *used_token;
+    uint64_t used_sample;
     int64_t due_logged_period; /* the last period in which the certificate was logged as due */
     bool is_on_metrics_port;   /* true if the client has connected to --metrics-listen */
     uint32_t source;           /* the number of the address, below ADMISSION_SOURCES_COUNT */
@@ -690,7 +696,7 @@ struct claim claim_of(const struct http_request *request);
 
 /* Returns whether the node admits requests without a token. */
 bool http_is_open(const struct http_server *server);
-/* Authenticates a caller. Returns the reason for refusing the caller, or REFUSAL_NONE. On success
+/* Authenticates a caller, and records the use of its token. Returns the reason for refusing the caller, or REFUSAL_NONE. On success
  * *out_token is borrowed until the next call, and is NULL for an anonymous caller on a node without
  * authentication. */
 enum refusal access_identify(struct http_server *server, const struct claim *claim,

@@ -19,11 +19,12 @@
 #include "trilith/encoding/json_reader.h"
 
 #define NS_PER_MS UINT64_C(1000000)
-/* Indexes in inquirer.rounds. The first two rounds hold reports and cluster events; each of the
- * others holds the history of one group. */
+/* Indexes in inquirer.rounds. The first rounds hold reports, cluster events and the uses of tokens;
+ * each of the others holds the history of one group. */
 #define ROUND_REPORTS 0u
 #define ROUND_EVENTS 1u
-#define ROUND_HISTORIES 2u
+#define ROUND_TOKEN_USES 2u
+#define ROUND_HISTORIES 3u
 #define ROUNDS_COUNT (ROUND_HISTORIES + 4u)
 #define HISTORY_KEPT_MS 5000u
 #define PARSED_KEPT_MS 5000u
@@ -132,7 +133,7 @@ void inquirer_expire(struct http_server *server)
 {
     struct round *reports = &server->inquirer->rounds[ROUND_REPORTS];
     if (ms_since(reports->begun_ns) > PARSED_KEPT_MS) round_drop_parsed(reports);
-    for (uint32_t i = ROUND_HISTORIES; i < ROUNDS_COUNT; i++) {
+    for (uint32_t i = ROUND_TOKEN_USES; i < ROUNDS_COUNT; i++) {
         struct round *round = &server->inquirer->rounds[i];
         if (ms_since(round->begun_ns) > HISTORY_KEPT_MS) round_drop_replies(round);
     }
@@ -173,6 +174,7 @@ static bool parse_reply(enum inquiry_kind kind, struct bytes reply, struct bytes
                         struct bytes *out_raft)
 {
     if (kind == INQUIRY_EVENTS) return cluster_events_are_valid(reply);
+    if (kind == INQUIRY_TOKEN_USES) return token_uses_are_valid(reply);
     return json_is_valid(reply) && split_reply(reply, out_samples, out_raft);
 }
 
@@ -270,6 +272,8 @@ static void round_list_members(struct http_server *server, struct round *round)
         const struct member *member = &node.members[i];
         if (find_member(&node, bytes_of(member->address)) != i) continue;
         round_add(round, &before, store_id_raft(&member->store_id), member->address);
+        round->respondents[round->respondents_count - 1].formats =
+            TL_MAX(node.formats, node.member_formats[i]);
     }
     if (node.members_count == 0) {
         round_add(round, &before, node_self(server->node), server->options.address);
@@ -304,6 +308,8 @@ static void respondent_ask(struct http_server *server, struct round *round,
     if (respondent->id == node_self(server->node)) {
         respondent_end(round, respondent, INQUIRY_REPLIED,
                        recorder_reply(server, round->kind, round->group, true));
+    } else if (round->kind == INQUIRY_TOKEN_USES && respondent->formats < FORMATS_TOKEN_USES) {
+        respondent_end(round, respondent, INQUIRY_UNREACHABLE, NULL);
     } else {
         respondent->inquiry_id = ++server->inquirer->last_id;
         inquiries_send(server->pump, respondent->id, &inquiry, respondent->inquiry_id);
@@ -355,6 +361,7 @@ static struct round *round_find(struct inquirer *inquirer, const struct inquirin
 {
     if (inquiring->kind == INQUIRY_REPORT) return &inquirer->rounds[ROUND_REPORTS];
     if (inquiring->kind == INQUIRY_EVENTS) return &inquirer->rounds[ROUND_EVENTS];
+    if (inquiring->kind == INQUIRY_TOKEN_USES) return &inquirer->rounds[ROUND_TOKEN_USES];
     struct round *oldest = &inquirer->rounds[ROUND_HISTORIES];
     for (uint32_t i = ROUND_HISTORIES; i < ROUNDS_COUNT; i++) {
         struct round *round = &inquirer->rounds[i];
@@ -414,6 +421,9 @@ static void poll_round(struct exchange *exchange)
 void inquirer_ask(struct exchange *exchange, enum inquiry_kind kind, raft_group group,
                   inquirer_on_round on_round, const void *context)
 {
+    /* Only admins ask for the uses of tokens, and they may be looking for one that has just ended. */
+    if (kind == INQUIRY_TOKEN_USES)
+        exchange->server->inquirer->rounds[ROUND_TOKEN_USES].is_outdated = true;
     /* A request that waits for a member asks many times. */
     if (exchange->inquiring == NULL)
         exchange->inquiring = exchange_alloc(exchange, sizeof *exchange->inquiring);

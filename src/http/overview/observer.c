@@ -15,7 +15,7 @@
 
 #include <stdio.h>
 
-#include "event_file.h"
+#include "info_file.h"
 #include "trilith/base/alloc.h"
 
 #define NS_PER_MS 1000000u
@@ -118,7 +118,7 @@ struct stop {
 
 struct observer {
     struct cluster_event_ring events;
-    struct event_file *file; /* owned; NULL without a data directory */
+    struct info_file *file; /* owned; NULL without a data directory */
     uint32_t stops_count;
     struct stop stops[CLUSTER_MEMBERS_MAX];
     uint64_t node_events_count;
@@ -202,10 +202,21 @@ static bool is_unfinished(const struct observer *observer, uint64_t begin, uint6
            cluster_event_ring_find(&observer->events, end);
 }
 
+static struct buf *encode_events(const void *ring)
+{
+    return cluster_event_ring_encode(ring);
+}
+
+static const struct info_file_kind file_kind = {.name = "events",
+                                                .lost_event = "events_lost",
+                                                .not_saved_event = "events_not_saved",
+                                                .is_valid = cluster_events_are_valid,
+                                                .encode = encode_events};
+
 /* Adds the events that earlier processes have stored. Kinds of other versions are dropped. */
 static void load_events(struct observer *observer)
 {
-    struct buf *stored = event_file_read(observer->file);
+    struct buf *stored = info_file_read(observer->file);
     if (stored == NULL) return;
     struct reader reader = reader_make(buf_bytes(stored));
     struct cluster_event event;
@@ -221,7 +232,7 @@ static void load_events(struct observer *observer)
 void observer_save(struct http_server *server)
 {
     struct observer *observer = server->observer;
-    if (observer->file != NULL) event_file_maybe_save(observer->file, &observer->events);
+    if (observer->file != NULL) info_file_maybe_save(observer->file, observer->events.added_count);
 }
 
 /* ---- planned stops ---- */
@@ -680,7 +691,8 @@ void observer_create(struct http_server *server)
     server->observer = xcalloc(1, sizeof *server->observer);
     server->observer->checked_ns = clock_boottime_ns();
     if (server->options.data_dir != NULL) {
-        server->observer->file = event_file_create(server->options.data_dir);
+        server->observer->file =
+            info_file_create(server->options.data_dir, &file_kind, &server->observer->events);
         load_events(server->observer);
     }
     record(server->observer, KIND_STARTED, make_event(KIND_STARTED), "%s started with version %s.",
@@ -693,7 +705,7 @@ void observer_destroy(struct http_server *server)
     for (uint32_t i = 0; i < BATCHES_MAX; i++) {
         if (observer->batches[i].groups != 0) batch_end(server, &observer->batches[i]);
     }
-    if (observer->file != NULL) event_file_destroy(observer->file, &observer->events);
+    if (observer->file != NULL) info_file_destroy(observer->file, observer->events.added_count);
     cluster_event_ring_deinit(&observer->events);
     free(TL_TAKE(&server->observer));
 }

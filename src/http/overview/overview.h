@@ -27,7 +27,7 @@ void recorder_destroy(struct http_server *server);
 void recorder_sample(struct http_server *server);
 /* Records the state of a replica, unless it equals the previous state. */
 void recorder_add_replica(struct http_server *server, const struct node_group_status *status);
-/* Returns this node's reply to an inquiry for its report, history or events. In a large cluster
+/* Returns this node's reply to an inquiry for its report, history, events or uses of tokens. In a large cluster
  * a report is brief, unless `is_own` says that it is for this node's own round. */
 struct buf *recorder_reply(struct http_server *server, enum inquiry_kind kind, raft_group group,
                            bool is_own);
@@ -55,6 +55,17 @@ bool observer_is_stopped(const struct http_server *server, raft_id id);
                                                          const char *format, ...);
 const struct cluster_event_ring *observer_events(const struct http_server *server);
 
+/* ---- use_keeper.c ---- */
+
+/* Loads server->uses from the data directory. Waits for the disk. */
+void use_keeper_open(struct http_server *server);
+/* Forgets removed tokens, and saves the uses from time to time. It is called with each sample. */
+void use_keeper_sample(struct http_server *server);
+/* Returns this node's reply to INQUIRY_TOKEN_USES. */
+struct buf *use_keeper_reply(struct http_server *server);
+/* Saves and frees the uses. Waits for the disk. */
+void use_keeper_close(struct http_server *server);
+
 /* ---- inquirer.c ---- */
 
 /* Below one second, so that a client that polls every second always gets new replies. */
@@ -71,6 +82,7 @@ const struct cluster_event_ring *observer_events(const struct http_server *serve
 struct respondent {
     raft_id id;
     char address[ADDRESS_BYTES_MAX];
+    uint32_t formats;     /* a format version that the member is known to support, or 0 */
     enum inquiry_end end; /* the outcome of the last inquiry */
     struct buf *reply;    /* owned; the last valid reply, or NULL */
     /* The JSON arrays "samples" and "raft" of a report or history; both point into `reply`. */

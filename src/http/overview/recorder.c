@@ -341,6 +341,7 @@ static void add_report(struct text *text, struct http_server *server, bool is_ow
 struct buf *recorder_reply(struct http_server *server, enum inquiry_kind kind, raft_group group,
                            bool is_own)
 {
+    if (kind == INQUIRY_TOKEN_USES) return use_keeper_reply(server);
     TL_ASSERT(kind <= INQUIRY_EVENTS && group < NODE_GROUPS_MAX);
     if (kind == INQUIRY_EVENTS) return cluster_event_ring_encode(observer_events(server));
     h2o_mem_pool_t pool;

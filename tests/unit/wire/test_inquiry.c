@@ -35,7 +35,7 @@ Test(inquiry, only_known_kinds_with_their_own_fields_are_accepted)
     assert_refuses_prefixes(payload, accepts_inquiry);
     assert_refuses_one_byte_more(payload, accepts_inquiry);
     cr_assert_not(accepts_changed(payload, 0, 0, accepts_inquiry));
-    cr_assert_not(accepts_changed(payload, 0, INQUIRY_STOPPING + 1, accepts_inquiry));
+    cr_assert_not(accepts_changed(payload, 0, INQUIRY_TOKEN_USES + 1, accepts_inquiry));
     cr_assert_not(accepts_changed(payload, 0, INQUIRY_REPORT, accepts_inquiry));
     cr_assert_not(accepts_changed(payload, 4, GENESIS_GROUPS_MAX, accepts_inquiry));
     buf_release(frame);
