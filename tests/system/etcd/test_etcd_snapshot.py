@@ -156,9 +156,9 @@ def test_the_job_of_kubeadm_runs_under_writes(new_cluster, tmp_path):
     assert new.get("app/setting").headers["Content-Type"] == "text/x-setting"
     assert new.request("GET", "/v1/versions/app/setting").json()["versions"] == versions
 
-    saved = path.rename(tmp_path / "saved.db")
-    expect(0, "Exported", [], "export", "--format", "etcd", "--open", saved, path)
-    with running_etcd(cluster, is_restored=True) as etcd, EtcdGateway(etcd) as client:
+    site = new_cluster(1, start=False)
+    expect(0, "Exported", [], "export", "--format", "etcd", "--open", path, path_in(site))
+    with running_etcd(site, is_restored=True) as etcd, EtcdGateway(etcd) as client:
         assert client.must("range", **prefix(b"app/"))["kvs"] == wanted
 
 
@@ -174,14 +174,16 @@ def test_secured_data_does_not_become_open(new_cluster, tmp_path):
     with restore_target(1) as target:
         expect(1, "--open", target.nodes, "restore", path)
 
-    done = restore_snapshot(cluster.dir, str(tmp_path / "data"))
+    site = new_cluster(1, start=False)
+    path.rename(path_in(site))
+    done = restore_snapshot(site.dir, str(tmp_path / "data"))
     if done.returncode != 0:
         assert b"trilith export --format etcd --open" in done.stderr
         return
     # etcd 3.4 does not read the ids of the members that it deletes.
-    with running_etcd(cluster, is_restored=True) as etcd, EtcdGateway(etcd) as client:
+    with running_etcd(site, is_restored=True) as etcd, EtcdGateway(etcd) as client:
         assert "user name is empty" in client.call("range", **ALL)["error"]
-        assert "user name is empty" in client.call("auth_disable")["error"]
+        assert "user name is empty" in client.call("disable")["error"]
         assert "error" in client.call("authenticate", name="root", password="")
 
 

@@ -45,6 +45,14 @@ def addresses_of(node, name):
     return [client["address"] for client in listed_token(node, name).get("clients", [])]
 
 
+def status_of(node):
+    return node.request("GET", "/v1/status").json()
+
+
+def commits_of(node):
+    return [group["commit"] for group in status_of(node)["groups"]]
+
+
 def printed(node):
     words = "--secret-file", node.cluster.keys.secret_file, "token", "list"
     return expect(0, "Uses are known since 20", [node], *words).stdout.decode()
@@ -59,7 +67,7 @@ def cluster():
 def test_every_node_lists_the_uses_of_all_nodes_without_a_write(cluster):
     first, second, third = cluster.nodes
     shop, _ = add_token(first, "shop", read=["shop/"]), add_token(first, "idle")
-    commit = [group["commit"] for group in cluster.leader().status()["groups"]]
+    commit = commits_of(first)
 
     began = now_ms()
     assert use(first, shop, "127.0.0.2") == 200
@@ -71,7 +79,7 @@ def test_every_node_lists_the_uses_of_all_nodes_without_a_write(cluster):
         assert began <= listed_token(node, "shop")["last_used_ms"] <= now_ms()
         assert not listed_token(node, "idle").keys() & {"last_used_ms", "clients"}
         assert uses_of(node)["since_ms"] <= began and not uses_of(node)["missing"]
-    assert commit == [group["commit"] for group in cluster.leader().status()["groups"]]
+    assert commit == commits_of(first)
 
     text = printed(third)
     assert re.search(r"^idle .* never +- +- +status only$", text, re.MULTILINE), text
@@ -88,8 +96,8 @@ def test_the_last_eight_clients_stay(cluster):
     assert addresses_of(node, "fleet") == [f"127.0.1.{n}" for n in (5, 11, 10, 9, 8, 7, 6, 4)]
 
     assert node.request("DELETE", "/v1/tokens/fleet").status == 200
-    samples = node.status()["uptime_s"] + 2
-    wait_for(lambda: node.status()["uptime_s"] >= samples, TIMEOUT, "the next sample")
+    samples = status_of(node)["uptime_s"] + 2
+    wait_for(lambda: status_of(node)["uptime_s"] >= samples, TIMEOUT, "the next sample")
     add_token(node, "fleet")
     assert not addresses_of(node, "fleet")
 
@@ -151,7 +159,7 @@ def test_the_list_says_what_it_does_not_know(new_cluster):
 
     removed = now_ms()
     cluster.drop(third)
-    words = "--secret-file", cluster.keys.secret_file, "members", "remove", third.address, "--yes"
+    words = "--secret-file", cluster.keys.secret_file, "members", "remove", third.address
     expect(0, "", [first], *words)
     cluster.wait_members([first, second])
     assert uses_of(second)["since_ms"] >= removed and not uses_of(second)["missing"]
