@@ -11,6 +11,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "trilith/base/ascii.h"
 #include "trilith/base/utf8.h"
 
 #define LINE_BYTES_MAX 2048u
@@ -128,12 +129,10 @@ static void line_add_json_pairs(struct line *line, const char *pairs)
     }
 }
 
-void log_event_v(enum log_level level, const char *event, const char *format, va_list args)
+/* Returns the line of an event, without line_ending(). */
+[[gnu::format(printf, 3, 0)]] static struct line line_make(enum log_level level, const char *event,
+                                                           const char *format, va_list args)
 {
-    if (level < settings.level_min) {
-        return;
-    }
-
     char pairs[LINE_BYTES_MAX] = "";
     if (format != NULL) {
         (void)vsnprintf(pairs, sizeof pairs, format, args);
@@ -163,7 +162,6 @@ void log_event_v(enum log_level level, const char *event, const char *format, va
             line_add_json_pair(&line, "node", 4, settings.node, strlen(settings.node));
         }
         line_add_json_pairs(&line, pairs);
-        line_add_text(&line, "}");
     } else {
         if (settings.node != NULL) {
             line_add_text(&line, " node=");
@@ -172,6 +170,21 @@ void log_event_v(enum log_level level, const char *event, const char *format, va
         line_add_text(&line, pairs[0] != '\0' ? " " : "");
         line_add_text(&line, pairs);
     }
+    return line;
+}
+
+static const char *line_ending(void)
+{
+    return settings.is_json ? "}" : "";
+}
+
+void log_event_v(enum log_level level, const char *event, const char *format, va_list args)
+{
+    if (level < settings.level_min) {
+        return;
+    }
+    struct line line = line_make(level, event, format, args);
+    line_add_text(&line, line_ending());
 
     /* A single write keeps the lines of different threads apart. */
     line.text[line.count++] = '\n';
@@ -185,6 +198,36 @@ void log_event(enum log_level level, const char *event, const char *format, ...)
     va_start(args, format);
     log_event_v(level, event, format, args);
     va_end(args);
+}
+
+void log_line_begin(struct strbuf *text, const char *event, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    const struct line line = line_make(LOG_LEVEL_INFO, event, format, args);
+    va_end(args);
+    strbuf_add(text, bytes_make(line.text, line.count));
+}
+
+void log_line_add_bytes(struct strbuf *text, const char *name, struct bytes value)
+{
+    constexpr size_t step_bytes = 256;
+    strbuf_add(text, bytes_of(settings.is_json ? ",\"" : " "));
+    strbuf_add(text, bytes_of(name));
+    strbuf_add(text, bytes_of(settings.is_json ? "\":\"" : "="));
+    for (size_t at = 0; at < value.count; at += step_bytes) {
+        char escaped[(3 * step_bytes) + 1];
+        struct bytes step = bytes_make(value.data + at, TL_MIN(value.count - at, step_bytes));
+        const char *end = percent_encode(escaped, step, "/._-:@~");
+        strbuf_add(text, bytes_make(escaped, (size_t)(end - escaped)));
+    }
+    if (settings.is_json) strbuf_add_byte(text, '"');
+}
+
+void log_line_end(struct strbuf *text)
+{
+    strbuf_add(text, bytes_of(line_ending()));
+    strbuf_add_byte(text, '\n');
 }
 
 void log_fault(const char *event, const struct tl_fault *fault)

@@ -102,6 +102,26 @@ void check_secrets_differ(struct check *check)
     }
 }
 
+/* A member of an older version reports no setting, and indeed audits no reads. */
+void check_audit_differs(struct check *check)
+{
+    const char *first = NULL;
+    struct member_set like_first = {};
+    struct member_set others = {};
+    MEMBER_SET_FOR_EACH (i, check->facts->reporting) {
+        const char *setting = document_text(security_of(&check->facts->members[i]), "audit_reads");
+        if (first == NULL) first = setting;
+        member_set_add(strcmp(setting, first) == 0 ? &like_first : &others, i);
+    }
+    if (member_set_is_empty(others)) return;
+
+    struct finding *finding = check_report(check, "The setting --audit-reads of ");
+    finding_append_members(finding, check->facts, others);
+    finding_append(finding, " differs from that of ");
+    finding_append_members(finding, check->facts, like_first);
+    finding_append(finding, ", so some reads are not logged.");
+}
+
 /* Returns the members that report being open, or those that report not being open. */
 static struct member_set find_open(const struct facts *facts, bool is_open)
 {

@@ -50,6 +50,7 @@ libhttp_a_SOURCES += \
 libhttp_a_SOURCES += \
     src/http/exchange/access.c \
     src/http/exchange/audit.c \
+    src/http/exchange/read_audit.c \
     src/http/exchange/control.c \
     src/http/exchange/exchange.c src/http/exchange/exchange.h \
     src/http/exchange/lease_check.c \

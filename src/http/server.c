@@ -48,6 +48,7 @@ static void on_turn(uv_prepare_t *watch)
     lists_on_turn(server);
     bool has_ticks = exchanges_resume(server);
     bool has_logins = logins_on_turn(server);
+    read_audit_on_turn(server);
     /* These two come last, to send all output of the turn. */
     bool has_frames = http2_on_turn(server);
     http_socket_send_responses(server);
@@ -225,6 +226,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     }
 
     token_cache_init(server);
+    read_audit_init(server);
     etcd_counters_init(&server->counters);
     process_metrics_init(server);
     open_overview(server);
@@ -292,11 +294,13 @@ static void maybe_closed(struct http_server *server)
     if (logins_is_hashing(server)) return;
     if (uv_is_closing((const uv_handle_t *)&server->close_timer)) return;
     uv_handle_t *const handles[] = {
-        (uv_handle_t *)&server->close_timer,  (uv_handle_t *)&server->awaiting_timer,
-        (uv_handle_t *)&server->sleep_timer,  (uv_handle_t *)&server->busy,
-        (uv_handle_t *)&server->turn_watch,   (uv_handle_t *)&server->stream_timer,
-        (uv_handle_t *)&server->sample_timer, (uv_handle_t *)&server->fail_timer,
+        (uv_handle_t *)&server->close_timer,     (uv_handle_t *)&server->awaiting_timer,
+        (uv_handle_t *)&server->sleep_timer,     (uv_handle_t *)&server->busy,
+        (uv_handle_t *)&server->turn_watch,      (uv_handle_t *)&server->stream_timer,
+        (uv_handle_t *)&server->sample_timer,    (uv_handle_t *)&server->fail_timer,
+        (uv_handle_t *)&server->read_audit.wake,
     };
+    read_audit_stop(server);
     inquiries_set_handlers(server->pump, NULL);
     server->closing_count = TL_COUNT_OF(handles);
     for (size_t i = 0; i < TL_COUNT_OF(handles); i++) uv_close(handles[i], on_handle_closed);

@@ -17,29 +17,128 @@
 #define FLUSH_S 1
 /* A byte that no log line contains; it tells the thread that writes the log to exit. */
 #define END_BYTE '\0'
+/* Another such byte, which stands for the pending batch. */
+#define BATCH_BYTE '\1'
 
 static struct {
     int read_fd;
     int write_fd;
     pthread_t thread;
     atomic_bool is_ending;
+    bool is_in_line; /* true if the last byte on stderr is no newline; used by the thread */
 } relay;
 
-static void write_all(const char *data, size_t count)
+static struct {
+    bool is_announced;    /* true once BATCH_BYTE is in the pipe; used by the main thread */
+    pthread_mutex_t lock; /* guards the other fields, and is never held during a write */
+    struct strbuf lines;
+    enum log_batch_state state;
+    void (*on_end)(void *context); /* NULL if the batch is abandoned */
+    void *context;
+} batch = {.lock = PTHREAD_MUTEX_INITIALIZER, .state = LOG_BATCH_WRITTEN};
+
+/* Returns false if stderr has failed. */
+static bool write_all(const char *data, size_t count)
 {
     while (count > 0) {
         ssize_t written = write(STDERR_FILENO, data, count);
         if (written > 0) {
             data += written;
             count -= (size_t)written;
+            relay.is_in_line = data[-1] != '\n';
         } else if (errno == EAGAIN) {
             /* Stderr is full, and another process has made it non-blocking. */
             struct pollfd stream = {.fd = STDERR_FILENO, .events = POLLOUT};
             (void)poll(&stream, 1, -1);
         } else if (errno != EINTR) {
-            return; /* stderr has failed, so the error cannot be reported */
+            return false;
         }
     }
+    return true;
+}
+
+/* ---- batches ---- */
+
+static void lock_batch(void)
+{
+    int rc = pthread_mutex_lock(&batch.lock);
+    TL_ASSERT(rc == 0);
+}
+
+static void unlock_batch(void)
+{
+    int rc = pthread_mutex_unlock(&batch.lock);
+    TL_ASSERT(rc == 0);
+}
+
+static void write_batch(void)
+{
+    lock_batch();
+    struct strbuf lines = batch.lines;
+    batch.lines = (struct strbuf){};
+    unlock_batch();
+
+    /* A failed write may have left a part of a line, which must not swallow the first new line. */
+    bool is_written = (!relay.is_in_line || write_all("\n", 1)) &&
+                      write_all((const char *)lines.data, lines.count);
+    strbuf_clear(&lines);
+
+    lock_batch();
+    batch.state = is_written ? LOG_BATCH_WRITTEN : LOG_BATCH_FAILED;
+    if (batch.on_end != NULL) batch.on_end(batch.context);
+    unlock_batch();
+}
+
+static void maybe_announce_batch(void)
+{
+    const char batch_byte = BATCH_BYTE;
+    if (!batch.is_announced) batch.is_announced = write(relay.write_fd, &batch_byte, 1) == 1;
+}
+
+void log_relay_begin_batch(struct strbuf *lines, void (*on_end)(void *context), void *context)
+{
+    lock_batch();
+    TL_ASSERT(batch.state != LOG_BATCH_PENDING);
+    batch.state = LOG_BATCH_PENDING;
+    batch.lines = *lines;
+    batch.on_end = on_end;
+    batch.context = context;
+    unlock_batch();
+
+    *lines = (struct strbuf){};
+    batch.is_announced = false;
+    maybe_announce_batch();
+}
+
+enum log_batch_state log_relay_poll_batch(void)
+{
+    maybe_announce_batch();
+    lock_batch();
+    enum log_batch_state state = batch.state;
+    unlock_batch();
+    return state;
+}
+
+void log_relay_abandon_batch(void)
+{
+    lock_batch();
+    batch.on_end = NULL;
+    unlock_batch();
+}
+
+/* ---- the thread ---- */
+
+/* Writes bytes from the pipe, with the batch in place of its byte. The failure of ordinary lines
+ * cannot be reported. */
+static void write_piped(const char *data, size_t count)
+{
+    for (const char *mark; (mark = memchr(data, BATCH_BYTE, count)) != NULL;) {
+        (void)write_all(data, (size_t)(mark - data));
+        write_batch();
+        count -= (size_t)(mark + 1 - data);
+        data = mark + 1;
+    }
+    (void)write_all(data, count);
 }
 
 static void *relay_run(void *unused)
@@ -50,7 +149,7 @@ static void *relay_run(void *unused)
         if (count < 0 && errno == EINTR) continue;
         if (count <= 0) return unused;
         const char *end = memchr(data, END_BYTE, (size_t)count);
-        write_all(data, end != NULL ? (size_t)(end - data) : (size_t)count);
+        write_piped(data, end != NULL ? (size_t)(end - data) : (size_t)count);
         if (end != NULL) return unused;
     }
 }

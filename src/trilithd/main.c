@@ -511,6 +511,7 @@ static enum tl_err open_http(struct program *program, struct tl_fault *out_fault
     http_options.connections_max = connections_max(options);
     http_options.credentials = program->security.credentials;
     http_options.aliases = program->security.aliases;
+    http_options.audited = options->audited;
     return http_server_open(&http_options, &program->loop, program->pump, &program->http,
                             out_fault);
 }
@@ -889,7 +890,11 @@ int main(int argc, char **argv)
     handle_signals(options);
     reap_orphans();
     heap_tune_for_opening(options->node.limits_divisor);
-    if (log_relay_start() != TL_OK) log_event(LOG_LEVEL_WARN, "no_log_relay", NULL);
+    if (log_relay_start() != TL_OK) {
+        bool is_needed = options->http.audited_count > 0;
+        log_event(is_needed ? LOG_LEVEL_ERROR : LOG_LEVEL_WARN, "no_log_relay", NULL);
+        if (is_needed) return EXIT_FAILED;
+    }
 
     int code = run(&program);
     if (code == EXIT_STORAGE) backoff_count_failure();

@@ -9,6 +9,7 @@
 #include <stdckdint.h>
 #include <stdio.h>
 
+#include "trilith/base/ascii.h"
 #include "trilith/base/config_file.h"
 #include "trilith/base/decimal.h"
 #include "trilith/base/duration.h"
@@ -612,6 +613,64 @@ static enum tl_err get_aliases(struct settings *settings, struct options *option
         } else if (!parse_alias(text, options->aliases[options->http.aliases_count++])) {
             return settings_refuse(settings, "%s: \"%.*s\" is not a host name or an IP address",
                                    alias->source, (int)text.count, (const char *)text.data);
+        }
+    }
+    return TL_OK;
+}
+
+/* Decodes a prefix of --audit-reads. A star within it is refused, because a pattern such as
+ * "secrets*" would audit nothing. */
+static bool parse_audited(struct bytes text, struct audited_prefix *out_prefix)
+{
+    *out_prefix = (struct audited_prefix){};
+    if (text_is(text, "*")) return true;
+    for (size_t at = 0; at < text.count; at++) {
+        uint8_t byte = text.data[at];
+        if (byte == '*' || out_prefix->count == sizeof out_prefix->data) return false;
+        if (byte == '%') {
+            if (text.count - at < 3) return false;
+            int high = hex_digit(text.data[++at]);
+            int low = hex_digit(text.data[++at]);
+            if (high < 0 || low < 0) return false;
+            byte = (uint8_t)((high * 16) + low);
+        }
+        out_prefix->data[out_prefix->count++] = byte;
+    }
+    return true;
+}
+
+/* Adds a prefix, so that no prefix begins with another. Returns false if there are too many. */
+static bool add_audited(struct options *options, const struct audited_prefix *added)
+{
+    uint32_t *count = &options->http.audited_count;
+    for (uint32_t i = *count; i-- > 0;) {
+        struct bytes present = audited_prefix_bytes(&options->audited[i]);
+        if (bytes_have_prefix(audited_prefix_bytes(added), present)) return true;
+        if (bytes_have_prefix(present, audited_prefix_bytes(added)))
+            options->audited[i] = options->audited[--*count];
+    }
+    if (*count == OPTIONS_AUDITED_MAX) return false;
+    options->audited[(*count)++] = *added;
+    return true;
+}
+
+static enum tl_err get_audited(struct settings *settings, struct options *options)
+{
+    const struct setting *setting = &settings->all[SETTING_AUDIT_READS];
+    for (const char *at = setting->text; at != NULL;) {
+        struct bytes text = bytes_make(at, strcspn(at, ","));
+        at = at[text.count] == ',' ? at + text.count + 1 : NULL;
+        struct audited_prefix prefix;
+        if (!parse_audited(text_trim(text), &prefix)) {
+            return settings_refuse(settings,
+                                   "%s: a prefix has at most %u bytes and no wildcard, with %%2A "
+                                   "for * and %%25 for %%, unlike \"%.*s\"",
+                                   setting->source, SHORT_KEY_BYTES_MAX, (int)text.count,
+                                   (const char *)text.data);
+        }
+        if (!add_audited(options, &prefix)) {
+            return settings_refuse(settings, "%s: more than %u prefixes", setting->source,
+                                   OPTIONS_AUDITED_MAX);
         }
     }
     return TL_OK;

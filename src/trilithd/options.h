@@ -17,6 +17,7 @@
 #define OPTIONS_MESSAGE_BYTES 1024u
 #define OPTIONS_PATH_BYTES 4064u /* PATH_MAX, less the space for a name in the directory */
 #define OPTIONS_ALIASES_MAX 16u
+#define OPTIONS_AUDITED_MAX 16u
 /* The memory size that the defaults assume. With less memory they are reduced. */
 #define OPTIONS_MEMORY_AMPLE_BYTES ((uint64_t)2 << 30)
 
@@ -58,6 +59,7 @@ struct options {
     bool allows_p384;
     bool allows_core_dumps;
     char aliases[OPTIONS_ALIASES_MAX][ADDRESS_HOST_BYTES_MAX]; /* IPv6 without brackets */
+    struct audited_prefix audited[OPTIONS_AUDITED_MAX];
     /* The first variable of the older APIs (static) that is set but does not apply, or NULL. */
     const char *ignored_variable;
     /* "SOCKET_ADDRESS" or "ip_port" (static) if the address comes from that variable, which changes

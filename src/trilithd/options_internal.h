@@ -47,6 +47,7 @@ struct setting_row {
     /* The remaining members are optional. */
     const char *variables[2]; /* alternatives to TRILITH_NAME; the second takes precedence */
     bool needs_secret;        /* true if the flag may be on only with --secret-file */
+    bool is_repeatable;       /* true if repetitions on the command line are joined by commas */
     /* The function that runs after the field is set, or that parses a TEXT. If consecutive rows
      * have the same function, it runs only for the last of them. */
     enum tl_err (*then)(struct settings *settings, struct options *options);
@@ -60,7 +61,7 @@ struct setting {
     enum setting_rank rank;
     int position;     /* the place on the command line, from 1; 0 for the other sources */
     const char *text; /* NULL if unset; borrowed, or equal to `owned` */
-    char *owned;      /* the text if it comes from the file; otherwise NULL */
+    char *owned;      /* the text if it comes from the file or is joined; otherwise NULL */
     /* The variable's name (static) if the rank is SETTING_OTHER; otherwise NULL. */
     const char *other_variable;
     bool has_empty_variable; /* true if the TRILITH_ variable is set but empty */

@@ -124,13 +124,22 @@ static void print_hints(int argc, char **argv)
     }
 }
 
+static void set_argument(struct settings *settings, size_t id, const char *text)
+{
+    struct setting *setting = &settings->all[id];
+    struct strbuf joined = {};
+    if (setting_rows[id].is_repeatable && setting->text != NULL)
+        strbuf_printf(&joined, "%s,%s", setting->text, text);
+    set_borrowed(settings, id, SETTING_OPTION, text, "--", setting_rows[id].name);
+    if (joined.count > 0) setting->text = setting->owned = (char *)joined.data;
+}
+
 static error_t on_argp(int key, char *argument, struct argp_state *state)
 {
     struct settings *settings = state->input;
     if (key >= OPTION_KEY_FIRST && key < OPTION_KEY_FIRST + (int)SETTINGS_COUNT) {
         size_t id = (size_t)(key - OPTION_KEY_FIRST);
-        set_borrowed(settings, id, SETTING_OPTION, argument == NULL ? "yes" : argument, "--",
-                     setting_rows[id].name);
+        set_argument(settings, id, argument == NULL ? "yes" : argument);
         settings->all[id].position = state->next;
         return 0;
     }

@@ -14,6 +14,7 @@
 #include <stdint.h>
 
 #include "trilith/base/error.h"
+#include "trilith/base/strbuf.h"
 
 enum log_level { LOG_LEVEL_DEBUG = 0, LOG_LEVEL_INFO = 1, LOG_LEVEL_WARN = 2, LOG_LEVEL_ERROR = 3 };
 
@@ -38,6 +39,14 @@ uint64_t log_dropped_count(void);
                                              const char *format, ...);
 [[gnu::format(printf, 3, 0)]] void log_event_v(enum log_level level, const char *event,
                                                const char *format, va_list args);
+
+/* These functions append a line of any length to `text` instead of logging it. The line has the
+ * level info, whatever the minimum level is. The arguments of the first are as in log_event(). */
+[[gnu::format(printf, 3, 4)]] void log_line_begin(struct strbuf *text, const char *event,
+                                                  const char *format, ...);
+/* Adds a pair whose value has percent escapes for all but letters, digits and /._-:@~ */
+void log_line_add_bytes(struct strbuf *text, const char *name, struct bytes value);
+void log_line_end(struct strbuf *text);
 
 /* Logs a storage fault as an event, with group and index if they are known. */
 void log_fault(const char *event, const struct tl_fault *fault);

@@ -113,6 +113,9 @@
     TEXT(ALIAS, "alias", SECURITY, "HOST,...", get_aliases,                                        \
         "Additional names or IP addresses by which clients reach this node; * lets a node "        \
         "without a secret accept any Host header")                                                 \
+    TEXT(AUDIT_READS, "audit-reads", SECURITY, "PREFIX,...", get_audited,                          \
+        "Log every read of the keys with these prefixes, and refuse a read that cannot be "        \
+        "logged; * stands for all keys", .is_repeatable = true)                                    \
                                                                                                    \
     SIZE(LOG_RETAIN, "log-retain", STORAGE, node.log_retain_bytes, "128MiB", "0", LOG_RETAIN_MAX,  \
         "Amount of Raft log to keep, so that a lagging node can catch up without a snapshot")      \

@@ -17,6 +17,17 @@ struct http_server;
 
 #define HTTP_CLOSE_GRACE_MS 200u
 
+/* A prefix of --audit-reads. */
+struct audited_prefix {
+    uint32_t count;
+    uint8_t data[SHORT_KEY_BYTES_MAX];
+};
+
+static inline struct bytes audited_prefix_bytes(const struct audited_prefix *prefix)
+{
+    return bytes_make(prefix->data, prefix->count);
+}
+
 struct http_server_options {
     const char *listen_host;     /* as in listen_sockets_open(); borrowed until open returns */
     uint16_t listen_port;        /* 0 for any free port */
@@ -43,6 +54,10 @@ struct http_server_options {
     const char *const *aliases; /* the hosts of --alias; borrowed until destroy */
     uint32_t aliases_count;
     bool accepts_any_host; /* --alias '*' */
+    /* The prefixes of --audit-reads, none of which begins with another; borrowed until destroy.
+     * They need log_relay_start(). */
+    const struct audited_prefix *audited;
+    uint32_t audited_count;
 };
 
 /* Opens the server, after pump_open(). After an error the caller still runs the loop once, which

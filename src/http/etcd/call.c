@@ -499,6 +499,18 @@ static enum etcd_status admit(const struct exchange *exchange, const struct meth
                                                                         : ETCD_NOT_EXECUTED;
 }
 
+/* Repeats a call whose reads have been logged. Its request is decoded, and its deadline runs. */
+static void serve_again(struct exchange *exchange)
+{
+    const struct method *method = find_method(exchange);
+    enum etcd_status status = admit(exchange, method);
+    if (status == ETCD_OK) {
+        method->serve(call_of(exchange));
+    } else {
+        call_fail(call_of(exchange), status);
+    }
+}
+
 void etcd_serve(struct exchange *exchange)
 {
     if (!exchange_expect_post(exchange)) return;
@@ -510,6 +522,7 @@ void etcd_serve(struct exchange *exchange)
         .encoding = etcd_is_grpc(exchange) ? ENCODING_PROTOBUF : ENCODING_JSON,
     };
     exchange->is_position_hidden = true;
+    exchange->serve = serve_again;
     exchange->is_head_minimal = call->encoding == ENCODING_PROTOBUF;
 
     enum etcd_status status = call_start_deadline(call);

@@ -293,6 +293,8 @@ struct key_range key_range_make(h2o_mem_pool_t *pool, ProtobufCBinaryData key,
                                 ProtobufCBinaryData range_end);
 /* Returns whether the caller has the right to the range. If not, it also responds with an error. */
 bool call_authorize(struct etcd_call *call, enum right right, struct key_range range);
+/* Calls exchange_note_range(), for a read that call_authorize() does not check. */
+void call_note_read(struct etcd_call *call, struct key_range range);
 /* These functions fill in a KeyValue message, which borrows from the arguments. `row` is a complete
  * row of an event that a watch has delivered. */
 void key_value_init(Etcd__KeyValue *out_message, struct bytes key, struct bytes value,

@@ -108,6 +108,9 @@ struct etcd_error etcd_error_of_failure(const struct exchange *exchange,
     if (failure == failure_of_refusal(REFUSAL_LOGINS_FULL))
         return (struct etcd_error){GRPC_UNAVAILABLE, failure->message};
 
+    if (failure == failure_of_refusal(REFUSAL_AUDIT_LOG))
+        return (struct etcd_error){GRPC_UNAVAILABLE, failure->message};
+
     switch (failure->status) {
     case 401:
         return error_of_refused_caller(exchange, failure);

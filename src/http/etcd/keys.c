@@ -30,6 +30,12 @@ struct key_range key_range_make(h2o_mem_pool_t *pool, ProtobufCBinaryData key,
     return (struct key_range){.start = nothing, .end = nothing};
 }
 
+void call_note_read(struct etcd_call *call, struct key_range range)
+{
+    exchange_note_range(call->exchange,
+                        &(struct scan_range){.start = range.start, .end = range.end});
+}
+
 bool call_authorize(struct etcd_call *call, enum right right, struct key_range range)
 {
     const struct scan_range keys = {.start = range.start, .end = range.end};

@@ -142,6 +142,7 @@ void serve_put(struct etcd_call *call)
         return;
     }
     call->exchange->key = bytes_of_field(request->key);
+    if (request->prev_kv) exchange_note_key(call->exchange, call->exchange->key);
     if (exchange_authorize_key(call->exchange, RIGHT_WRITE))
         reads_admit_write(call, request->prev_kv, start_put);
 }
@@ -231,6 +232,7 @@ void serve_delete(struct etcd_call *call)
         .rest = key_range_make(call->exchange->pool, request->key, request->range_end),
     };
     call->state = deletion;
+    if (request->prev_kv) call_note_read(call, deletion->rest);
     if (call_authorize(call, RIGHT_WRITE, deletion->rest))
         reads_admit_write(call, request->prev_kv, start_deletion);
 }

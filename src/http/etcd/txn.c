@@ -54,6 +54,13 @@ static bool is_get(const Etcd__RequestOp *op)
     return op->is_case == ETCD__REQUEST_OP__IS_REQUEST_RANGE;
 }
 
+static bool wants_previous(const Etcd__RequestOp *op)
+{
+    if (op->is_case == ETCD__REQUEST_OP__IS_REQUEST_PUT) return op->request_put->prev_kv;
+    return op->is_case == ETCD__REQUEST_OP__IS_REQUEST_DELETE_RANGE &&
+           op->request_delete_range->prev_kv;
+}
+
 /* ---- checking ---- */
 
 /* A summary of the operations in all branches, including nested ones. */
@@ -161,6 +168,7 @@ static bool authorize(struct etcd_call *call, const Etcd__TxnRequest *request)
         struct branch branch = branch_of(request, which);
         for (size_t i = 0; i < branch.count; i++) {
             const Etcd__RequestOp *op = branch.ops[i];
+            if (wants_previous(op)) call_note_read(call, range_of(call, op));
             bool is_allowed = is_nested(op)
                                   ? authorize(call, op->request_txn)
                                   : call_authorize(call, is_get(op) ? RIGHT_READ : RIGHT_WRITE,
@@ -540,8 +548,10 @@ void serve_txn(struct etcd_call *call)
         return;
     }
 
-    if (!exchange_authorize_txn(call->exchange, &no_keys) || !authorize(call, call->request))
-        return;
+    call->exchange->defers_audit = true;
+    if (!authorize(call, call->request)) return;
+    call->exchange->defers_audit = false;
+    if (!exchange_authorize_txn(call->exchange, &no_keys)) return;
 
     if (!transaction->survey.has_writes) {
         start_read(call);

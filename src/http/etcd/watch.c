@@ -1,9 +1,9 @@
 /* watch.c - etcd's Watch call, a stream that carries many watches.
  *
- * Requests are handled in order. A create request waits for a linearizable read, a progress request
- * may wait for a causal read, and later requests wait behind them. A client resumes after the last
- * revision that it was told, so no message may have a revision above an event that is still to
- * come, or below one that has been sent.
+ * Requests are handled in order. A create request waits for its audit line, if any, and for a
+ * linearizable read. A progress request may wait for a causal read. Later requests wait behind them.
+ * A client resumes after the last revision that it was told, so no message may have a revision
+ * above an event that is still to come, or below one that has been sent.
  */
 
 #include <search.h>
@@ -46,7 +46,7 @@ struct watches {
     h2o_linklist_t blocked; /* watches that wait because the stream is full or lacks memory */
     size_t held_bytes;
     int64_t next_id;
-    struct etcd_watch *created; /* the new watch that waits for `read`, or NULL */
+    struct etcd_watch *created; /* the new watch that waits for the log or `read`, or NULL */
     bool is_reading;            /* true while a request waits for `read` */
     struct node_read read;
     uint64_t progress_revision; /* the revision that a progress_request waits for, or 0 */
@@ -93,6 +93,7 @@ static void on_stop(struct etcd_call *call)
 {
     struct watches *watches = call->state;
     if (watches->is_reading) node_read_cancel(node_of(watches), &watches->read);
+    exchange_drop_reads(call->exchange);
     if (watches->created != NULL) destroy_watch(TL_TAKE(&watches->created));
     for (h2o_linklist_t *link = watches->all.next; link != &watches->all;) {
         struct etcd_watch *watch = TL_CONTAINER_OF(link, struct etcd_watch, link);
@@ -502,6 +503,16 @@ static const char *check_create(const struct watches *watches, const Etcd__Watch
     return is_duplicate ? "mvcc: duplicate watch ID provided on the WatchStream" : NULL;
 }
 
+static void on_create_logged(struct exchange *exchange, bool is_written)
+{
+    struct etcd_call *call = call_of(exchange);
+    if (is_written) {
+        (void)begin_read(call->state, NODE_LINEARIZABLE, 0); /* never ready at once */
+    } else {
+        call_stream_fail(call, failure_of_refusal(REFUSAL_AUDIT_LOG));
+    }
+}
+
 static void begin_create(struct watches *watches, const Etcd__WatchCreate *request,
                          h2o_mem_pool_t *pool)
 {
@@ -520,9 +531,11 @@ static void begin_create(struct watches *watches, const Etcd__WatchCreate *reque
     watches->created = create_watch(watches, request, range);
     if (watches->created == NULL) {
         call_stream_end(watches->call, ETCD_NOT_EXECUTED);
-    } else {
-        (void)begin_read(watches, NODE_LINEARIZABLE, 0); /* never ready at once */
+        return;
     }
+    struct exchange *exchange = watches->call->exchange;
+    call_note_read(watches->call, range);
+    if (exchange_log_reads(exchange, on_create_logged)) on_create_logged(exchange, true);
 }
 
 /* ---- requests ---- */
@@ -539,8 +552,8 @@ static void cancel(struct watches *watches, int64_t id)
 /* Handles the next request of the stream. Returns false if no request can be handled now. */
 static bool handle_next(struct watches *watches, h2o_mem_pool_t *pool)
 {
-    const Etcd__WatchRequest *request =
-        !watches->is_reading ? call_stream_read(watches->call, pool) : NULL;
+    if (watches->is_reading || watches->created != NULL) return false;
+    const Etcd__WatchRequest *request = call_stream_read(watches->call, pool);
     if (request == NULL || !check_caller(watches->call)) return false;
     if (request->is_case == ETCD__WATCH_REQUEST__IS_CREATE_REQUEST) {
         begin_create(watches, request->create_request, pool);

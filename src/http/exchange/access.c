@@ -277,13 +277,20 @@ bool exchange_may_write(const struct exchange *exchange, struct bytes key)
 
 static bool conclude(struct exchange *exchange, bool is_allowed, enum refusal refusal)
 {
-    exchange->is_authorized = is_allowed;
-    if (!is_allowed) respond_denial(exchange, refusal);
-    return is_allowed;
+    exchange->is_authorized = false;
+    if (!is_allowed) {
+        respond_denial(exchange, refusal);
+        return false;
+    }
+    if (exchange->defers_audit) return true;
+    if (exchange->audited_read != NULL && !exchange_await_audit(exchange)) return false;
+    exchange->is_authorized = true;
+    return true;
 }
 
 bool exchange_authorize_key(struct exchange *exchange, enum right right)
 {
+    if (right == RIGHT_READ) exchange_note_key(exchange, exchange->key);
     return conclude(exchange, token_allows_key(rights_of(exchange), right, exchange->key),
                     right == RIGHT_READ ? REFUSAL_READ_RIGHT : REFUSAL_WRITE_RIGHT);
 }
@@ -297,6 +304,7 @@ bool exchange_allows_range(const struct exchange *exchange, enum right right,
 bool exchange_authorize_range(struct exchange *exchange, enum right right,
                               const struct scan_range *range)
 {
+    if (right == RIGHT_READ) exchange_note_range(exchange, range);
     return conclude(exchange, exchange_allows_range(exchange, right, range),
                     right == RIGHT_READ ? REFUSAL_RANGE_RIGHT : REFUSAL_RANGE_WRITE_RIGHT);
 }
@@ -366,8 +374,36 @@ uint16_t exchange_tenant(const struct exchange *exchange)
                                                                        : 0;
 }
 
+/* Returns whether the result of a command or operation depends on its key's value. A new type
+ * does so unless it is listed here. */
+static bool shows_value(enum command_type type)
+{
+    return type != COMMAND_PUT && type != COMMAND_DELETE && type != COMMAND_TOUCH &&
+           type != COMMAND_TXN;
+}
+
+bool exchange_authorize_write(struct exchange *exchange, enum command_type type)
+{
+    if (shows_value(type) || exchange->options.condition != CONDITION_NONE)
+        exchange_note_key(exchange, exchange->key);
+    return exchange_authorize_key(exchange, RIGHT_WRITE);
+}
+
+static void note_txn(struct exchange *exchange, const struct txn *txn)
+{
+    for (uint32_t i = 0; i < txn->conditions_count; i++)
+        exchange_note_key(exchange, txn->conditions[i].key);
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+            const struct txn_op *op = &txn->ops[branch][i];
+            if (shows_value(op->type)) exchange_note_key(exchange, op->key);
+        }
+    }
+}
+
 bool exchange_authorize_txn(struct exchange *exchange, const struct txn *txn)
 {
+    if (exchange->server->options.audited_count > 0) note_txn(exchange, txn);
     return conclude(exchange, token_allows_txn(rights_of(exchange), txn), REFUSAL_TXN_RIGHT);
 }
 

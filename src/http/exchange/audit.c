@@ -85,6 +85,7 @@ void exchange_audit_deletion(struct exchange *exchange, const struct scan_range 
     bool is_all = range->prefix.count == 0 && range->end.count == 0 &&
                   bytes_compare(range->start, bytes_make("", 1)) <= 0;
     if (server->options.credentials == NULL) return;
+    if (exchange->has_logged_reads) return; /* the handler's first run has selected the range */
     if (!is_all && exchange->audited_action != NULL) { /* a further range of a transaction */
         if (exchange->audited_name != NULL) add_range(exchange, range);
         return;
@@ -134,6 +135,21 @@ void exchange_audit(struct exchange *exchange, int status)
               exchange->request.remote->address, name, method, path, status,
               action[0] != '\0' ? " action=" : "", action, target[0] != '\0' ? " target=" : "",
               target, certificate[0] != '\0' ? " certificate=" : "", certificate);
+}
+
+void audit_begin_read_line(const struct exchange *exchange, struct strbuf *text)
+{
+    char name[AUDIT_PATH_BYTES] = "(anonymous)";
+    char certificate[AUDIT_PATH_BYTES] = "";
+    describe_caller(exchange, name, certificate);
+
+    char method[AUDIT_PATH_BYTES];
+    char path[AUDIT_PATH_BYTES];
+    copy_for_log(exchange->request.method, method);
+    copy_for_log(exchange->path, path);
+    log_line_begin(text, "audit_read", "client=%s name=%s%s%s method=%s path=%s",
+                   exchange->request.remote->address, name,
+                   certificate[0] != '\0' ? " certificate=" : "", certificate, method, path);
 }
 
 void audit_certificate(struct http_server *server, const struct http_remote *remote,

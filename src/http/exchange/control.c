@@ -61,6 +61,7 @@ static void on_chunk_done(struct node_chunk_read *read, enum tl_err err, struct 
 void exchange_read_chunk(struct exchange *exchange, uint64_t id, uint32_t number,
                          exchange_on_chunk on_chunk)
 {
+    if (!exchange_audit_all_keys(exchange)) return;
     exchange->on_chunk = on_chunk;
     exchange->chunk = (struct node_chunk_read){
         .id = id,
@@ -87,6 +88,7 @@ static void on_log_done(struct node_log_query *query, enum tl_err err)
 void exchange_query_log(struct exchange *exchange, const struct node_log_query *query,
                         exchange_on_log on_log)
 {
+    if (query->kind != NODE_LOG_VERIFY && !exchange_audit_all_keys(exchange)) return;
     exchange->on_log = on_log;
     exchange->log = exchange_alloc(exchange, sizeof *exchange->log);
     *exchange->log = *query;

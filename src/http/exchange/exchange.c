@@ -118,6 +118,7 @@ void exchange_deinit(struct exchange *exchange)
     if (exchange->stream != NULL) stream_deinit(exchange);
     if (exchange->method_counters != NULL) exchange->method_counters->ended[GRPC_CODE_CANCELED]++;
     exchange_audit(exchange, 0);
+    exchange_drop_reads(exchange);
     stored_token_release(TL_TAKE(&exchange->caller));
     buf_release(TL_TAKE(&exchange->kept));
     buf_release(TL_TAKE(&exchange->first_try));

@@ -137,8 +137,9 @@ struct http_counters {
     uint64_t abandoned_count;           /* requests whose client disconnected before the response */
     uint64_t scan_rows_count;           /* rows in responses */
     uint64_t scan_pages_cut_count;      /* pages that ended early because their time was up */
-    uint64_t scan_slices_count;       /* times that a count of keys was paused until a later turn */
-    uint64_t records_refusals_count;  /* writes refused for lack of a free idempotency record */
+    uint64_t scan_slices_count;      /* times that a count of keys was paused until a later turn */
+    uint64_t records_refusals_count; /* writes refused for lack of a free idempotency record */
+    uint64_t unlogged_reads_count; /* requests refused because their audit lines were not written */
     uint64_t denials[REFUSALS_COUNT]; /* requests refused by respond_denial(), by reason */
     uint64_t handshakes[HANDSHAKE_RESULTS_COUNT];
     uint64_t preauth_evicted_count;
@@ -250,6 +251,15 @@ struct audit_limit {
     uint64_t events_count; /* events in the interval, logged or not; 0 if none has begun */
 };
 
+/* The exchanges that wait for the audit lines of their reads, oldest first. */
+struct read_audit {
+    h2o_linklist_t queued;  /* those whose lines wait for the next batch */
+    h2o_linklist_t batched; /* those whose lines the log's relay has */
+    bool is_writing;        /* true until the outcome of the last batch is known */
+    uint64_t begun_ns;      /* the start of that batch */
+    uv_async_t wake;        /* the handle by which the relay's thread reports the outcome */
+};
+
 struct http_server {
     uint32_t magic;
     /* These fields are constant after http_server_open(). */
@@ -307,6 +317,7 @@ struct http_server {
     struct token_cache tokens;
     struct logins *logins; /* owned; NULL until the first password arrives */
     struct audit_limit audit[AUDIT_KINDS_COUNT];
+    struct read_audit read_audit;
     struct recent_certificates certificates;
     int64_t due_logged_period; /* the last period in which a certificate was logged as due */
     uint32_t due_logged_count; /* the log lines of that period */
@@ -338,7 +349,7 @@ struct http_field {
 
 /* The client of a connection, as the checks of access and the audit log need it. */
 struct http_remote {
-    char address[LISTEN_ADDRESS_TEXT_BYTES]; /* IP:PORT; set only on a node with a secret file */
+    char address[LISTEN_ADDRESS_TEXT_BYTES]; /* IP:PORT; set only on a node with an audit log */
     enum refusal certificate_refusal; /* the result of the last check of the client's certificate */
     enum refusal token_refusal;       /* the result of the last check of a token or ticket */
     int64_t due_logged_period; /* the last period in which the certificate was logged as due */
@@ -439,6 +450,7 @@ typedef void (*exchange_on_fetched)(struct exchange *exchange, enum tl_err err, 
                                     const struct fetch_result *result);
 typedef void (*exchange_on_counted)(struct exchange *exchange, enum tl_err err, uint64_t count);
 typedef void (*exchange_on_resume)(struct exchange *exchange);
+typedef void (*exchange_on_logged)(struct exchange *exchange, bool is_written);
 typedef void (*exchange_on_changed)(struct exchange *exchange, enum tl_err err);
 typedef void (*exchange_on_log)(struct exchange *exchange, enum tl_err err,
                                 const struct node_log_query *query);
@@ -519,6 +531,11 @@ struct exchange {
     bool is_audited;             /* true until the outcome is written to the audit log */
     const char *audited_name;    /* the token, member or range that is changed, or NULL */
     const char *audited_action;  /* the field `action` of the audit log, or NULL */
+    struct audited_read *audited_read; /* NULL until a read of audited keys is noted */
+    exchange_on_resume serve; /* the handler, which runs again after the reads are logged */
+    bool has_logged_reads;    /* true during that second run */
+    /* True while a handler checks several ranges, whose reads are logged together afterwards. */
+    bool defers_audit;
 
     /* A handler sets these fields before it parses the options or starts an operation. */
     bool ignores_content_headers; /* true if Content-Type and Content-Encoding are ignored */
@@ -711,10 +728,13 @@ bool exchange_may_read(const struct exchange *exchange, struct bytes key);
 /* Returns whether the caller may write the key, and does not respond. */
 bool exchange_may_write(const struct exchange *exchange, struct bytes key);
 /* These functions return whether the caller has the rights. Otherwise they respond with 403. The
- * operations of the node assert that the request was authorized. */
+ * operations of the node assert that the request was authorized. They also note what is read, and
+ * end with exchange_await_audit(), so a handler must have no effect before it calls them. */
 bool exchange_authorize_key(struct exchange *exchange, enum right right); /* checks exchange->key */
 bool exchange_authorize_range(struct exchange *exchange, enum right right,
                               const struct scan_range *range);
+/* Checks the right to write exchange->key with this command and the request's condition. */
+bool exchange_authorize_write(struct exchange *exchange, enum command_type type);
 /* Checks the right to write the range, and selects the request for the audit log. */
 bool exchange_authorize_deletion(struct exchange *exchange, const struct scan_range *range);
 /* Checks only that the caller may use leases; the state machine checks who owns a lease. */
@@ -809,9 +829,38 @@ void audit_credentials(struct http_server *server, const struct http_remote *rem
 /* Records the use of an accepted client certificate for the metrics. If the certificate is due for
  * renewal, logs that for up to AUDIT_REFUSALS_MAX connections in each RENEWAL_PERIOD_S. */
 void audit_certificate_use(struct http_server *server, const struct claim *claim, const char *name);
+/* Begins the line of an audited read with the fields that describe the caller and the request. */
+void audit_begin_read_line(const struct exchange *exchange, struct strbuf *text);
 /* Ends the intervals that are over, or all if the server is closing, and logs how many lines
  * they have suppressed. */
 void audit_maybe_end_intervals(struct http_server *server);
+
+/* ---- read_audit.c: --audit-reads ---- */
+
+/* These functions note that the request may read the key or the range, if that is audited. The
+ * checks of the right `read` call them. A handler calls them for a write whose result shows values,
+ * before it checks the right `write`. */
+void exchange_note_key(struct exchange *exchange, struct bytes key);
+void exchange_note_range(struct exchange *exchange, const struct scan_range *range);
+/* Returns true if no noted read remains to be logged. Otherwise the handler must return. The
+ * exchange then gets an error response, or exchange->serve runs again once the lines are written,
+ * and this function then returns true. The response must not have begun. */
+[[nodiscard]] bool exchange_await_audit(struct exchange *exchange);
+/* Notes a read of all keys, and calls exchange_await_audit(). */
+[[nodiscard]] bool exchange_audit_all_keys(struct exchange *exchange);
+/* Logs the reads of a request within a stream. Returns true if none is noted. Otherwise on_logged
+ * is called in a later turn, and no read may be noted until then. */
+[[nodiscard]] bool exchange_log_reads(struct exchange *exchange, exchange_on_logged on_logged);
+/* Forgets the noted reads, and cancels the wait for their lines. */
+void exchange_drop_reads(struct exchange *exchange);
+
+void read_audit_init(struct http_server *server);
+/* Continues the exchanges whose lines are written or overdue, and begins the next batch. */
+void read_audit_on_turn(struct http_server *server);
+/* Detaches the log's relay, after which read_audit.wake may be closed. */
+void read_audit_stop(struct http_server *server);
+/* Returns a hash of the audited prefixes that does not depend on their order. */
+uint64_t read_audit_fingerprint(const struct http_server *server);
 
 /* ---- exchange.c: lifetime, memory, waits and pauses ---- */
 
@@ -1052,7 +1101,8 @@ void exchange_set_tablet(struct exchange *exchange, raft_group group, bool is_wr
  * Each function calls its callback exactly once, before it returns or in a later turn.
  * exchange_write() and exchange_read() first check the caller's right to the key; if that is
  * missing, they respond with 403 and do not call the callback. So does a write whose lease
- * exchange_check_leases() denies. */
+ * exchange_check_leases() denies. These two, exchange_read_chunk() and exchange_query_log() do not
+ * call it either if exchange_await_audit() returns false. */
 
 /* Starts a write. Fills in the command's key, condition, idempotency key, causal token and limits.
  * A transaction must have the key and the condition in its body, and use no other key. */

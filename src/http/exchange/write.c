@@ -117,7 +117,7 @@ static void start_write(struct exchange *exchange, const struct command *command
 void exchange_write(struct exchange *exchange, struct command *command,
                     exchange_on_written on_written)
 {
-    if (!exchange_authorize_key(exchange, RIGHT_WRITE)) return;
+    if (!exchange_authorize_write(exchange, command->type)) return;
     if (command->type != COMMAND_TXN) command->key = exchange->key;
     raft_group group = node_group_of_key(exchange->server->node, exchange->key);
     exchange_set_tablet(exchange, group, true);

@@ -805,7 +805,7 @@ void http_connection_accept(struct http_server *server, uv_stream_t *listener)
     set_limits(&connection->tcp);
 
     /* Read the address now, because a client could hide it later by resetting the connection. */
-    if (server->options.credentials != NULL) {
+    if (server->options.credentials != NULL || server->options.audited_count > 0) {
         listen_describe_client(&connection->tcp, connection->remote.address);
     }
 

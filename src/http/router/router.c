@@ -197,6 +197,7 @@ static const struct route *resolve_route(struct exchange *exchange)
                                                        : route_of(exchange->path, exchange->query);
     if (route == NULL) return NULL;
     exchange->family = route->family;
+    exchange->serve = route->serve;
     if (route->serve == etcd_serve) {
         exchange->respond_failure = etcd_respond_failure;
         etcd_count_start(exchange);

@@ -876,6 +876,9 @@ static void add_http(struct text *text, const struct http_server *server)
                 counters->accept_failures_count);
     add_counter(text, "log_lines_dropped_total",
                 "Log lines that were dropped because stderr was too slow.", log_dropped_count());
+    add_counter(text, "audit_refusals_total",
+                "Reads refused because their audit lines could not be written.",
+                counters->unlogged_reads_count);
     add_counter(text, "http_connections_refused_total",
                 "Connections refused because of the connection limit.",
                 counters->connections_refused_count);

@@ -193,6 +193,13 @@ static void put_security(json_t *root, const struct http_server *server)
 {
     json_t *security = json_put_object(root, "security");
     json_put_bool(security, "open", http_is_open(server));
+    if (server->options.audited_count > 0) {
+        /* The prefixes themselves are parts of keys, which not every token may see. */
+        char hash[sizeof "0123456789abcdef"];
+        (void)text_format(hash, sizeof hash, "%016llx",
+                          (unsigned long long)read_audit_fingerprint(server));
+        json_put_string(security, "audit_reads", hash);
+    }
     json_t *ids = json_put_array(security, "secrets");
     if (server->options.credentials == NULL) return;
 

@@ -259,6 +259,8 @@ struct failure {
     X(REFUSAL_SNAPSHOT, 404, "no_snapshot", "this node has no such snapshot or chunk")             \
     X(REFUSAL_NOT_ENABLED, 503, "not_enabled",                                                     \
       "this request needs the new formats; upgrade all members, and run `trilith upgrade finish`") \
+    X(REFUSAL_AUDIT_LOG, 503, "audit_failed",                                                      \
+      "reads of these keys are audited, and this node cannot write its log")                       \
     X(REFUSAL_CLAIM_BODY, 400, "bad_request",                                                      \
       "the body must be a JSON object with holder (1 to 64 of the characters A-Za-z0-9._:@-), "    \
       "and optionally name, archive, ttl (1 to 3600 seconds) and interval (1 to "                  \
