@@ -1642,9 +1642,10 @@ paths:
                   security:
                     type: object
                     required: [open, secrets]
-                    description: The fields that are not required are present only with --secret-file
+                    description: Except for audit_reads, the fields that are not required are present only with --secret-file
                     properties:
                       open: {type: boolean, description: The node admits requests without a token}
+                      audit_reads: {type: string, description: A hash of the prefixes of --audit-reads; absent without that option}
                       secrets: {type: array, items: {type: string}, description: The public ids of the accepted secrets}
                       uses: {type: string, description: 'The id of the first line of the secret file, or open'}
                       outdated_connections: {type: integer, description: Connections to peers that do not use the first line}
@@ -4577,6 +4578,7 @@ components:
             | `no_redundancy` | warning | All nodes are up and healthy, but the cluster cannot lose one |
             | `node_warning` | warning | A node has a `warning` in its status |
             | `secrets_differ` | warning | The members use or accept different secrets |
+            | `audit_differs` | warning | The members differ in --audit-reads |
             | `reload_failed` | warning | A node cannot use its secret file or a TLS file |
             | `node_open` | warning | A node admits requests without a token, unlike others |
             | `cluster_open` | info | All nodes admit requests without a token |

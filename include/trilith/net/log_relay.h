@@ -24,7 +24,7 @@ enum log_batch_state {
 };
 
 /* Takes whole lines, which the running relay writes between the other lines. No earlier batch may
- * be pending. The relay's thread calls on_end when the batch is no longer pending. */
+ * be pending. The relay's thread calls on_end, which may be NULL, when the batch has ended. */
 void log_relay_begin_batch(struct strbuf *lines, void (*on_end)(void *context), void *context);
 /* Returns the state of the last batch. A batch that has met a full buffer proceeds only in this
  * function, so call it regularly while the outcome is needed. */
