@@ -1,9 +1,9 @@
 /* watch.c - etcd's Watch call, a stream that carries many watches.
  *
  * Requests are handled in order. A create request waits for its audit line, if any, and for a
- * linearizable read. A progress request may wait for a causal read. Later requests wait behind them.
- * A client resumes after the last revision that it was told, so no message may have a revision
- * above an event that is still to come, or below one that has been sent.
+ * linearizable read. A progress request may wait for a causal read. Later requests wait behind
+ * them. A client resumes after the last revision that it was told, so no message may have a
+ * revision above an event that is still to come, or below one that has been sent.
  */
 
 #include <search.h>

@@ -1756,7 +1756,8 @@ def test_the_file_has_every_route_of_the_server(description):
 def test_the_file_describes_the_responses_and_nothing_else(description, new_cluster):
     check_no_problems(description)
     pair = new_cluster(2, secured=True)
-    [secured] = new_cluster(1, ["--enable-fault-injection", "--shards", "1"], secured=True).nodes
+    options = ["--enable-fault-injection", "--shards", "1", "--audit-reads", "audited/"]
+    [secured] = new_cluster(1, options, secured=True).nodes
 
     with Nodes(9, ["--max-value-size", str(VALUE_BYTES_MAX)], start=False) as cluster:
         cluster.start_nodes()
