@@ -168,12 +168,18 @@ bool exchange_audit_all_keys(struct exchange *exchange)
 
 /* ---- batches ---- */
 
+static struct audited_read *oldest_of(const h2o_linklist_t *list)
+{
+    /* NOLINTNEXTLINE(bugprone-casting-through-void): the link is a member of this struct */
+    return TL_CONTAINER_OF(list->next, struct audited_read, link);
+}
+
 /* Ends the waits in a list whose deadline is not after until_ns. The callbacks may queue further
  * lines, which have later deadlines. */
 static void end_waits(h2o_linklist_t *list, uint64_t until_ns, bool is_written)
 {
     while (!h2o_linklist_is_empty(list)) {
-        struct audited_read *read = TL_CONTAINER_OF(list->next, struct audited_read, link);
+        struct audited_read *read = oldest_of(list);
         if (read->deadline_ns > until_ns) return;
         read->exchange->server->counters.unlogged_reads_count += !is_written;
         exchange_drop_reads(read->exchange);
@@ -192,7 +198,7 @@ static void begin_batch(struct read_audit *audit, uint64_t now_ns)
 {
     struct strbuf batch = {};
     while (!h2o_linklist_is_empty(&audit->queued) && batch.count < BATCH_BYTES) {
-        struct audited_read *read = TL_CONTAINER_OF(audit->queued.next, struct audited_read, link);
+        struct audited_read *read = oldest_of(&audit->queued);
         strbuf_add(&batch, strbuf_bytes(&read->lines));
         h2o_linklist_unlink(&read->link);
         h2o_linklist_insert(&audit->batched, &read->link);
