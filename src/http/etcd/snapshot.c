@@ -310,6 +310,7 @@ void serve_snapshot(struct etcd_call *call)
         respond_denial(exchange, REFUSAL_BACKUP_RIGHT);
         return;
     }
+    if (!exchange_audit_all_keys(exchange)) return;
 
     struct download *download =
         h2o_mem_alloc_shared(exchange->pool, sizeof *download, free_download);
