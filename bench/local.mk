@@ -10,7 +10,7 @@ EXTRA_DIST += bench/client_javascript.mjs bench/client_javascript.py bench/clien
     bench/compare_kubernetes.py bench/shard_throughput.py bench/timing.py bench/watch.py bench/README.md \
     bench/compare_history.py bench/memory.py bench/rest.py bench/client_overload.mjs bench/client_overload.py
 EXTRA_DIST += bench/chart.py bench/configuration.py bench/counts.py bench/import.py \
-    bench/large_tables.py bench/pauses.py bench/roles.py bench/versions.py
+    bench/large_tables.py bench/pauses.py bench/roles.py bench/snapshot.py bench/versions.py
 
 # ---- counted costs ----
 # This program needs the headers of Valgrind, so only `scripts/test cost` builds it.

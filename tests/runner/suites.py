@@ -496,6 +496,7 @@ ON_REQUEST = [
     Step("bench-rest", "bench/rest.py"),
     Step("bench-roles", "bench/roles.py"),
     Step("bench-scale", f"{IN_MEMORY}bench/scale_cost.py"),
+    Step("bench-snapshot", "bench/snapshot.py"),
     Step("bench-transactions", pytest("transactions", MEASURE)),
     Step("bench-versions", "bench/versions.py"),
     # With -s, the workers of `-n` would lose their figures.
