@@ -21,11 +21,11 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/system"))
-from compare import LOOPBACK, Other, Trilith, ask, end, make_side
+from compare import LOOPBACK, Etcd, Trilith, ask, end, make_side
 from lib.cluster import base_directory, program
 from lib.etcdctl import client_environment
 
-Side = Trilith | Other
+Side = Trilith | Etcd
 MIB = 1 << 20
 
 

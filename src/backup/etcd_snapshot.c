@@ -215,7 +215,7 @@ static bool end_backup(struct etcd_snapshot *snapshot)
 
 /* ---- the passes ---- */
 
-static bool take_chunk(struct etcd_snapshot *snapshot, struct bytes chunk)
+static bool use_chunk(struct etcd_snapshot *snapshot, struct bytes chunk)
 {
     const bool is_first = snapshot->state.number == 0;
     if (is_first && snapshot->pass <= PASS_MEASURE) {
@@ -257,7 +257,7 @@ bool etcd_snapshot_add(struct etcd_snapshot *snapshot, struct bytes chunk, struc
     struct etcd_snapshot_state *state = &snapshot->state;
     TL_ASSERT(!state->is_complete);
     strbuf_cut(&snapshot->output, 0);
-    if (!take_chunk(snapshot, chunk)) return false;
+    if (!use_chunk(snapshot, chunk)) return false;
     if (++state->number == snapshot->info.chunks_count && !end_pass(snapshot)) return false;
 
     *out_bytes = strbuf_bytes(&snapshot->output);

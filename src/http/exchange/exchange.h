@@ -713,9 +713,9 @@ struct claim claim_of(const struct http_request *request);
 
 /* Returns whether the node admits requests without a token. */
 bool http_is_open(const struct http_server *server);
-/* Authenticates a caller, and records the use of its token. Returns the reason for refusing the caller, or REFUSAL_NONE. On success
- * *out_token is borrowed until the next call, and is NULL for an anonymous caller on a node without
- * authentication. */
+/* Authenticates a caller, and records the use of its token. Returns the reason for refusing the
+ * caller, or REFUSAL_NONE. On success *out_token is borrowed until the next call, and is NULL for
+ * an anonymous caller on a node without authentication. */
 enum refusal access_identify(struct http_server *server, const struct claim *claim,
                              struct stored_token **out_token);
 /* Returns whether a connection may carry passwords and tickets. With --tls-client-ca, a session

@@ -7,7 +7,7 @@
 
 /* Removed tokens stay until they are pruned, so the table has space for further names. */
 constexpr uint32_t USES_MAX = 2 * TOKENS_MAX;
-constexpr size_t HEAD_BYTES = 2 * sizeof(uint64_t);
+constexpr size_t HEAD_BYTES = 16;
 
 /* ---- the table ---- */
 

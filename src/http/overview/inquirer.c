@@ -421,7 +421,8 @@ static void poll_round(struct exchange *exchange)
 void inquirer_ask(struct exchange *exchange, enum inquiry_kind kind, raft_group group,
                   inquirer_on_round on_round, const void *context)
 {
-    /* Only admins ask for the uses of tokens, and they may be looking for one that has just ended. */
+    /* Only admins ask for the uses of tokens, and they may be looking for one that has just
+     * ended. */
     if (kind == INQUIRY_TOKEN_USES)
         exchange->server->inquirer->rounds[ROUND_TOKEN_USES].is_outdated = true;
     /* A request that waits for a member asks many times. */

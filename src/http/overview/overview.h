@@ -27,8 +27,8 @@ void recorder_destroy(struct http_server *server);
 void recorder_sample(struct http_server *server);
 /* Records the state of a replica, unless it equals the previous state. */
 void recorder_add_replica(struct http_server *server, const struct node_group_status *status);
-/* Returns this node's reply to an inquiry for its report, history, events or uses of tokens. In a large cluster
- * a report is brief, unless `is_own` says that it is for this node's own round. */
+/* Returns this node's reply to an inquiry for its report, history, events or uses of tokens. In a
+ * large cluster a report is brief, unless `is_own` says that it is for this node's own round. */
 struct buf *recorder_reply(struct http_server *server, enum inquiry_kind kind, raft_group group,
                            bool is_own);
 /* Appends an address as a JSON string, or null if it is NULL or not UTF-8. */
