@@ -19,7 +19,7 @@ import {$, badge, html, say, update} from "./dom.js";
 import "./editor.js";
 import {clock, count, duration} from "./format.js";
 import {closeKey, editor, followKey, leaveKey, openKey, openedKey} from "./opened.js";
-import {followVersions} from "./versions.js";
+import {followVersions} from "./versions/list.js";
 
 const ROWS_MAX = 25;
 const RELIST_MS_MIN = 500;

@@ -144,17 +144,17 @@ ui_files = src/dashboard/index.html src/dashboard/style.css src/dashboard/icon.s
     src/dashboard/events.js src/dashboard/faults.js src/dashboard/format.js src/dashboard/history.js \
     src/dashboard/keys.js src/dashboard/login.js src/dashboard/logs.js src/dashboard/model.js \
     src/dashboard/nodes.js src/dashboard/opened.js \
-    src/dashboard/diff.js src/dashboard/revert.js src/dashboard/versions.js \
+    src/dashboard/versions/diff.js src/dashboard/versions/list.js src/dashboard/versions/revert.js \
     src/dashboard/raft.js src/dashboard/shards.js src/dashboard/summary.js
 src/http/ui_files.inc: $(ui_files) $(CHART_JS_DIR)/chart.min.js src/http/local.mk
 	$(AM_V_GEN)$(MKDIR_P) $(@D)/ui_files && { \
 	    array() { printf 'static const uint8_t %s[] = {\n#embed "%s"\n};\n' "$$@"; }; \
 	    rows=; \
 	    for file in $^; do \
-	        name=$$(basename $$file); id=$$(echo $$name | tr . _); \
-	        test $$name != local.mk || continue; \
-	        GZIP= gzip -9n <$$file >$(@D)/ui_files/$$name.gz || exit; \
-	        array $$id $$name $${id}_gz ui_files/$$name.gz; \
+	        case $$file in *local.mk) continue;; esac; \
+	        name=$${file##*src/dashboard/}; name=$${name#$(CHART_JS_DIR)/}; id=$$(echo $$name | tr ./ __); \
+	        GZIP= gzip -9n <$$file >$(@D)/ui_files/$$id.gz || exit; \
+	        array $$id $$name $${id}_gz ui_files/$$id.gz; \
 	        hash=0x$$(sha256sum <$$file | cut -c1-16)u; \
 	        rows="$$rows {\"$$name\", {$$id, sizeof $$id}, {$${id}_gz, sizeof $${id}_gz}, $$hash},"; \
 	    done; \

@@ -7,10 +7,10 @@ independent client.
 
 import itertools
 import json
-import os
 import signal
 import struct
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -191,13 +191,9 @@ def test_the_api_with_tls_tokens_and_certificates(new_cluster):
 
 def test_a_browser_without_a_token_gets_the_whole_dashboard(new_cluster):
     """The browser requests the last file before the first has arrived."""
-    names = [
-        "chart.min.js",
-        *(
-            name.replace("index.html", "")
-            for name in os.listdir(os.path.join(ROOT, "src/dashboard"))
-        ),
-    ]
+    folder = Path(ROOT, "src/dashboard")
+    files = [str(path.relative_to(folder)) for path in folder.rglob("*.*")]
+    names = ["chart.min.js", *(name.replace("index.html", "") for name in files)]
     cluster = new_cluster(1, ["--client-memory", str(CLIENT_MEMORY)], secured=True)
     node = cluster.nodes[0]
     context = trusting(cluster.keys.ca_file)

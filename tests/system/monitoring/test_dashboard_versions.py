@@ -19,7 +19,7 @@ MARKUP = "<img src=x onerror=alert(1)>"
 ROWS = "#version-list li"
 # This JavaScript returns the first random pair of texts whose difference is wrong or not minimal.
 CHECK_RANDOM_TEXTS = """
-return import("./diff.js").then(({diffLines}) => {
+return import("./versions/diff.js").then(({diffLines}) => {
     let seed = 1;
     const random = limit => (seed = (seed * 48271) % 2147483647) % limit;
     const text = () => Array.from({length: random(12)}, () => "abc"[random(3)]);

@@ -1,10 +1,10 @@
 /* revert.js - reads the value of a version, and writes it back as the key's value. */
 
-import {explainRead, keyPath, request, requestJson} from "./api.js";
-import {bytesOfRaw, percentEncoded, printable, rawOfBytes} from "./bytes.js";
-import {$, confirmed} from "./dom.js";
-import {conditionOf, reportFailure, reportOn} from "./editor.js";
-import {count} from "./format.js";
+import {explainRead, keyPath, request, requestJson} from "../api.js";
+import {bytesOfRaw, percentEncoded, printable, rawOfBytes} from "../bytes.js";
+import {$, confirmed} from "../dom.js";
+import {conditionOf, reportFailure, reportOn} from "../editor.js";
+import {count} from "../format.js";
 import {
     ABSENT,
     change,
@@ -15,7 +15,7 @@ import {
     revisionOf,
     stateOf,
     storedState,
-} from "./opened.js";
+} from "../opened.js";
 
 /**
  * @typedef {object} Version A version as /v1/versions lists it.
@@ -30,7 +30,7 @@ import {
  * @property {number} [last_revision] The last write that has only repeated this version.
  * @property {boolean} [repeated] True if this entry is that write, and no version of its own.
  *
- * @typedef {import("./opened.js").State} State
+ * @typedef {import("../opened.js").State} State
  */
 
 /** Reads the value of a version. The ETag proves that the body is not a page of a proxy.

@@ -1,8 +1,8 @@
 /* diff.js - shows the difference between two values, by lines, in bounded time. */
 
-import {printableLine, textOf} from "./bytes.js";
-import {html, spoken} from "./dom.js";
-import {count, plural, size} from "./format.js";
+import {printableLine, textOf} from "../bytes.js";
+import {html, spoken} from "../dom.js";
+import {count, plural, size} from "../format.js";
 
 const EDITS_MAX = 1000; // The search keeps a row of numbers for each edit.
 const STEPS_MAX = 5e6; // Comparisons of lines, which take some tens of milliseconds.

@@ -1,15 +1,15 @@
-/* versions.js - lists the lasting versions of the opened key, and compares two of them.
+/* list.js - lists the lasting versions of the opened key, and compares two of them.
  *
  * The list is read when the key changes, and every few seconds, because a purge or a new rule
  * changes no revision.
  */
 
-import {explainRead, load} from "./api.js";
-import {keyOf, percentEncoded, printable, rawOfText} from "./bytes.js";
+import {explainRead, load} from "../api.js";
+import {keyOf, percentEncoded, printable, rawOfText} from "../bytes.js";
 import {compare} from "./diff.js";
-import {$, badge, html, say, spoken, update} from "./dom.js";
-import {count, moment, size} from "./format.js";
-import {editor, isKeyRead, storedState} from "./opened.js";
+import {$, badge, html, say, spoken, update} from "../dom.js";
+import {count, moment, size} from "../format.js";
+import {editor, isKeyRead, storedState} from "../opened.js";
 import {fetchVersion, putBack} from "./revert.js";
 
 const REREAD_MS = 5000;
