@@ -17,6 +17,7 @@
 
 #include "event_file.h"
 #include "trilith/base/alloc.h"
+#include "trilith/base/strbuf.h"
 
 #define NS_PER_MS 1000000u
 #define BATCHES_MAX (CLUSTER_MEMBERS_MAX + 8u)
@@ -28,6 +29,7 @@
 #define TABLET_ELECTIONS_QUIET_MS 1500u
 #define REFUSALS_REPORT_NS UINT64_C(60000000000) /* minimum time between two reports of refusals */
 #define GROUPS_TEXT_BYTES 64u
+#define TERMS_TEXT_BYTES 384u
 /* The time after which a member that has announced a stop and is still up counts as running. A stop
  * takes at most ten seconds. */
 #define STOP_NS_MAX UINT64_C(15000000000)
@@ -86,10 +88,10 @@ struct batch {
     uint64_t groups; /* bit n is set for group n; 0 if the batch is unused */
     enum kind kind;
     raft_id subject;
-    bool is_own;                     /* true if the subject is this node */
-    char address[ADDRESS_BYTES_MAX]; /* the address of the member `subject` */
-    raft_group group;                /* the last data group that was added, or 0 */
-    raft_term term;                  /* the Raft term of `group` */
+    bool is_own;                      /* true if the subject is this node */
+    char address[ADDRESS_BYTES_MAX];  /* the address of the member `subject` */
+    raft_group group;                 /* the last data group that was added, or 0 */
+    raft_term terms[NODE_GROUPS_MAX]; /* the Raft term of each group in `groups` */
     uint64_t time_ms;
     uint64_t begun_ns;
     uint64_t due_ns;
@@ -277,11 +279,30 @@ static void name_groups(const struct observer *observer, const struct batch *bat
     }
 }
 
+/* Writes a sentence with the term of each group of a sharded cluster, from which the dashboard
+ * takes the term of one group. The text stays empty for a single group, or if it does not fit. */
+static void name_terms(const struct observer *observer, const struct batch *batch,
+                       char out_text[TERMS_TEXT_BYTES])
+{
+    out_text[0] = '\0';
+    if (!observer->node.is_sharded || __builtin_popcountll(batch->groups) == 1) return;
+
+    struct strbuf list = {};
+    for (uint64_t left = batch->groups; left != 0; left &= left - 1) {
+        int group = __builtin_ctzll(left);
+        strbuf_printf(&list, "%s %d=%llu", left == batch->groups ? " Terms by group:" : ",", group,
+                      (unsigned long long)batch->terms[group]);
+    }
+    strbuf_add_byte(&list, '.');
+    if (list.count < TERMS_TEXT_BYTES) memcpy(out_text, list.data, list.count + 1);
+    strbuf_clear(&list);
+}
+
 static struct cluster_event event_of_batch(const struct batch *batch)
 {
     struct cluster_event event = make_event(batch->kind);
     if (batch->kind == KIND_ELECTION && count_data_groups(batch) == 1) {
-        uint64_t detail = batch->term * NODE_GROUPS_MAX + batch->group;
+        uint64_t detail = batch->terms[batch->group] * NODE_GROUPS_MAX + batch->group;
         event = make_shared(batch->kind, batch->subject, detail, CLUSTER_EVENT_WINDOW_UNLIMITED);
     } else if (batch->kind == KIND_LEADER_LOST && !batch->is_own) {
         event = make_shared(batch->kind, batch->subject, 0, WINDOW_MS);
@@ -301,13 +322,15 @@ static void batch_end(struct http_server *server, struct batch *batch)
     const char *who = batch->address;
     char of[GROUPS_TEXT_BYTES];
     name_groups(observer, batch, of);
+    char terms[TERMS_TEXT_BYTES];
+    name_terms(observer, batch, terms);
     batch->groups = 0;
 
     if (kind == KIND_ELECTION && is_single) {
-        record(observer, kind, event, "%s was elected leader%s in term %llu.", who, of,
-               (unsigned long long)batch->term);
+        record(observer, kind, event, "%s was elected leader%s in term %llu.%s", who, of,
+               (unsigned long long)batch->terms[batch->group], terms);
     } else if (kind == KIND_ELECTION) {
-        record(observer, kind, event, "%s was elected leader%s.", who, of);
+        record(observer, kind, event, "%s was elected leader%s.%s", who, of, terms);
     } else if (kind == KIND_LEADER_LOST && batch->is_own) {
         record(observer, kind, event,
                "%s lost contact with a majority and stepped down as leader%s.", who, of);
@@ -365,10 +388,8 @@ static void batch_add(struct http_server *server, enum kind kind, raft_id subjec
         (void)text_format(batch->address, sizeof batch->address, "%s", address);
     }
 
-    if (batch->groups == 0 || status->group != 0) {
-        batch->group = status->group;
-        batch->term = status->raft.term;
-    }
+    if (batch->groups == 0 || status->group != 0) batch->group = status->group;
+    batch->terms[status->group] = status->raft.term;
     batch->groups |= bit;
 
     bool is_stepwise = kind == KIND_ELECTION && server->observer->node.is_sharded;
