@@ -1564,6 +1564,16 @@ paths:
                     properties:
                       name: {type: string, nullable: true, description: The token or user that authorized this request; null without one}
                       admin: {type: boolean, description: Whether the caller has the right admin}
+                      grants:
+                        type: array
+                        description: What the caller may read, including the rights of its roles; absent with the right admin
+                        items:
+                          type: object
+                          required: [prefix, write, single_key]
+                          properties:
+                            prefix: {type: string, description: Empty for all keys}
+                            write: {type: boolean, description: Whether the caller may also write these keys}
+                            single_key: {type: boolean, description: Whether the right covers only the key that equals the prefix}
                   without_leader:
                     type: array
                     description: Groups whose leader this node reaches neither directly nor through a relay

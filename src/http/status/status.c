@@ -264,6 +264,28 @@ json_t *status_describe(struct http_server *server, bool has_hashes, bool is_bri
     return root;
 }
 
+static void add_grants(json_t *array, const struct grant *grants, uint32_t count)
+{
+    for (const struct grant *grant = grants; grant < grants + count; grant++) {
+        json_t *object = json_add_object(array);
+        const char *prefix = grant->prefix.count > 0 ? (const char *)grant->prefix.data : "";
+        (void)json_object_set_new(object, "prefix", json_stringn(prefix, grant->prefix.count));
+        json_put_bool(object, "write", grant->right == RIGHT_WRITE);
+        json_put_bool(object, "single_key", grant->is_single_key);
+    }
+}
+
+/* Adds the token's rights to keys, including those of its roles. */
+static void put_grants(json_t *caller, const struct token *token)
+{
+    json_t *array = json_put_array(caller, "grants");
+    add_grants(array, token->grants, token->grants_count);
+    for (uint32_t i = 0; i < token->roles_count; i++) {
+        const struct role *role = token->roles[i].role;
+        if (role != NULL) add_grants(array, role->grants, role->grants_count);
+    }
+}
+
 void status_serve(struct exchange *exchange)
 {
     if (!exchange_expect_get(exchange, NULL, 0)) return;
@@ -273,6 +295,8 @@ void status_serve(struct exchange *exchange)
     json_t *caller = json_put_object(root, "caller");
     json_put_string(caller, "name", exchange->caller != NULL ? exchange->caller->name : NULL);
     json_put_bool(caller, "admin", exchange_is_admin(exchange));
+    if (exchange->caller != NULL && !exchange_is_admin(exchange))
+        put_grants(caller, &exchange->caller->token);
     respond_document(exchange, 200, root);
 }
 

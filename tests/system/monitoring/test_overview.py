@@ -557,7 +557,7 @@ def test_a_token_without_rights_can_only_observe(new_cluster):
         assert via.request("GET", path, headers={"Authorization": "Bearer wrong"}).status == 401
         assert "hidden" not in json.dumps(get(via, path, headers=headers))
     caller = get(via, "/v1/status", headers=headers)["caller"]
-    assert caller == {"name": "hidden-name", "admin": False}
+    assert caller == {"name": "hidden-name", "admin": False, "grants": []}
     assert get(via, "/v1/status")["caller"] == {"name": "root", "admin": True}
     wait_for(
         lambda: all(each["reachable"] for each in get(via, PATHS[0], headers=headers)["nodes"]),
