@@ -12,6 +12,7 @@ import {$, update} from "./dom.js";
 import * as entries from "./entries.js";
 import * as events from "./events.js";
 import * as faults from "./faults.js";
+import "./focus.js";
 import * as history from "./history.js";
 import * as keys from "./keys.js";
 import {isSigningIn, showCaller} from "./login.js";
@@ -19,11 +20,13 @@ import {DATA_GROUP, describeCluster} from "./model.js";
 import * as nodes from "./nodes.js";
 import {hasUnsavedText} from "./opened.js";
 import * as raft from "./raft.js";
+import {setRights} from "./rights.js";
 import * as shards from "./shards.js";
 import {showSummary} from "./summary.js";
 
 const POLL_MS = 1000;
 const POLL_MS_MAX = 4000;
+const CALLER_MS = 10000; // The rights of a token can change while it is in use.
 
 /* The faults are shown together with the logs, in which their effects appear. */
 const VIEWS = new Map([
@@ -49,27 +52,45 @@ const state = {
     failure: null, // A kind and a sentence that says why the last poll has failed, or null.
     isOld: false, // True if `cluster` can no longer be taken for the present.
     nowMs: 0, // The time on the node's clock.
-    caller: null, // The token's name and right, as in /v1/status; null until they are known.
+    caller: null, // The token's name and rights, as in /v1/status; null until they are known.
     events: null, // Null until they have been loaded.
     elections: [],
 };
 
 let receivedMs = 0; // The value of Date.now() for `cluster`; performance.now() may stop in a sleep.
+let callerDueMs = 0;
+
+/* Returns why a view has nothing to show of this cluster or to this token, or null. */
+function obstacleOf(view, {cluster, caller}) {
+    if (view === "shards" && !cluster.isFormed) return "This node has no cluster yet.";
+    if (view === "shards" && !cluster.isSharded) return "This cluster has no shards.";
+    if (view !== "faults") return null;
+    if (!caller?.admin) return "Only a token with the right admin may inject faults.";
+    const acceptsFaults = cluster.nodes.some(node => node.report?.fault_injection);
+    return acceptsFaults ? null : "No node runs with --enable-fault-injection.";
+}
+
+function showView() {
+    const {cluster, view} = state;
+    const obstacle = cluster === null ? null : obstacleOf(view, state);
+    const isShown = cluster !== null && obstacle === null;
+    for (const section of document.querySelectorAll("[data-views]")) {
+        section.hidden = !isShown || !section.dataset.views.split(" ").includes(view);
+    }
+    $("no-view").hidden = obstacle === null;
+    update($("no-view"), obstacle);
+    if (isShown) VIEWS.get(view).forEach(show => show(state));
+}
 
 function showFrame({cluster, view, caller}) {
     for (const link of $("views").querySelectorAll("a")) {
         link.setAttribute("aria-current", link.hash === `#${view}` ? "page" : "false");
-    }
-    for (const section of document.querySelectorAll("[data-views]")) {
-        section.hidden = cluster === null || !section.dataset.views.split(" ").includes(view);
+        if (cluster !== null) link.hidden = obstacleOf(link.hash.slice(1), state) !== null;
     }
     showCaller(caller);
     if (cluster === null) return;
     update($("self"), `Served by ${cluster.self.address}`);
     $("open").hidden = !cluster.self.report.status.security.open;
-    $("shards-link").hidden = !cluster.isSharded;
-    $("faults-link").hidden =
-        !caller?.admin || !cluster.nodes.some(node => node.report?.fault_injection);
 }
 
 function render() {
@@ -84,7 +105,12 @@ function render() {
     showFrame(state);
     showContact(state);
     showSummary(state);
-    if (state.cluster !== null) VIEWS.get(state.view).forEach(show => show(state));
+    showView();
+}
+
+/* The node would refuse the history of a group that cannot exist. */
+function trackGroup({cluster, group}) {
+    history.trackGroup(cluster.groups.some(({id}) => id === group) ? group : DATA_GROUP);
 }
 
 /* Events and history need responses from all nodes, so the poll does not wait for them. */
@@ -104,11 +130,17 @@ function explainPoll(error) {
     return ["warn", "This node was being removed from the cluster, and no longer responds."];
 }
 
+async function loadCaller(options) {
+    state.caller = (await load("status", options)).caller ?? null;
+    callerDueMs = performance.now() + CALLER_MS;
+    setRights(state.caller);
+}
+
 async function poll() {
     const options = {signal: AbortSignal.timeout(POLL_MS_MAX)};
     let overview;
     try {
-        state.caller ??= (await load("status", options)).caller ?? null;
+        if (state.caller === null || performance.now() >= callerDueMs) await loadCaller(options);
         overview = await load("overview", options);
     } catch (error) {
         state.failure = explainPoll(error);
@@ -125,6 +157,7 @@ async function poll() {
     if (state.failure !== null) return;
     receivedMs = Date.now();
     state.cluster = state.members;
+    trackGroup(state);
     history.record(state.cluster);
     loadDetails();
 }
@@ -132,12 +165,14 @@ async function poll() {
 /* The fragment of the URL is the name of a view. It may go on with the number of a Raft group, as
  * in #raft/7, or with a query, as in #keys?prefix=a/&key=a/b. */
 function navigate() {
-    const [, view, group, query] = /^#(\w+)(?:\/(\d{1,2}))?(?:\?(.*))?$/.exec(location.hash) ?? [];
+    const [, view, group, query] = /^#(\w+)(?:\/(\d+))?(?:\?(.*))?$/.exec(location.hash) ?? [];
     state.view = VIEWS.has(view) ? view : "overview";
-    if (group !== undefined) state.group = Number(group);
+    state.group = Number(group ?? DATA_GROUP);
     if (state.view === "keys") keys.navigateKeys(query);
-    history.trackGroup(state.group);
-    if (state.cluster !== null) loadDetails();
+    if (state.cluster !== null) {
+        trackGroup(state);
+        loadDetails();
+    }
     render();
 }
 

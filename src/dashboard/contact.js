@@ -39,7 +39,7 @@ export function showContact({cluster, members, failure, isOld, nowMs}) {
     update(
         $("old"),
         isOld &&
-            `The state below is old: it was last confirmed at ${moment(cluster.timeMs, nowMs)}, ` +
+            `The state below is old: it was last confirmed at ${moment(cluster.timeMs)}, ` +
                 `${duration(nowMs - cluster.timeMs)} ago.`,
     );
     const links = failure !== null && members !== null ? linksOf(members) : [];

@@ -4,7 +4,7 @@
  * or the value of an attribute, and nothing else.
  */
 
-import {printableLine} from "./bytes.js";
+import {revealed} from "./bytes.js";
 
 const SVG_NAMESPACE = "http://www.w3.org/2000/svg";
 
@@ -14,7 +14,7 @@ export const $ = id => document.getElementById(id);
 const isAbsent = value => value === null || value === undefined || value === false;
 
 /* Any report may quote a name whose direction controls would reorder the text around it. */
-const inOrder = value => String(value).replace(/\p{Bidi_Control}/gu, printableLine);
+const inOrder = value => String(value).replace(/\p{Bidi_Control}/gu, found => revealed(found));
 
 function nodesOf(children) {
     return children
@@ -76,8 +76,11 @@ export function update(parent, ...children) {
     });
     for (const node of unused) node.remove();
     nodes.forEach((node, at) => {
-        if (parent.childNodes[at] !== node)
-            parent.insertBefore(node, parent.childNodes[at] ?? null);
+        const next = parent.childNodes[at] ?? null;
+        if (next === node) return;
+        // Unlike an insertion, a move keeps the focus. Not all browsers have it.
+        if (node.parentNode === parent && parent.moveBefore) parent.moveBefore(node, next);
+        else parent.insertBefore(node, next);
     });
 }
 
@@ -88,6 +91,10 @@ export function say(element, kind, text) {
 }
 
 export const badge = (kind, text) => html("span", {class: `badge ${kind}`}, text);
+
+/* Returns a badge for a condition, which claims nothing about the present if its report is old. */
+export const verdict = (isOld, kind, text) =>
+    isOld ? badge("note", `was: ${text}`) : badge(kind, text);
 
 /* Returns text that only a screen reader presents. */
 export const spoken = text => html("span", {class: "spoken"}, text);

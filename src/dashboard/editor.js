@@ -13,7 +13,7 @@ import {
     storedToken,
     urlOf,
 } from "./api.js";
-import {bytesOfRaw, printable, rawOfText} from "./bytes.js";
+import {bytesOfRaw, printable, rawOfField} from "./bytes.js";
 import {curlCommand} from "./curl.js";
 import {$, confirmed, html, update} from "./dom.js";
 import {
@@ -21,6 +21,7 @@ import {
     absent,
     change,
     discardAndOpen,
+    draftWarning,
     fields,
     knownState,
     losesExpiry,
@@ -39,14 +40,14 @@ export function conditionOf(revision) {
 }
 
 /* A write without a TTL or a lease would make the key permanent, so the key keeps its lease. */
-function writeRequest({key, revision, raw, isBinary, lineEnd, lease}) {
+function writeRequest({key, revision, raw, form, lease}) {
     const ttl = encodeURIComponent(fields.ttl.value.trim());
     const query = ttl ? `ttl=${ttl}` : lease ? `lease=${encodeURIComponent(lease)}` : "";
     return {
         path: keyPath(key, query),
         method: "PUT",
         headers: {...conditionOf(revision), "Content-Type": fields.type.value},
-        body: isBinary ? raw : rawOfText(fields.value.value.replaceAll("\n", lineEnd)),
+        body: form.kind === "binary" ? raw : rawOfField(fields.value.value, form),
     };
 }
 
@@ -136,7 +137,8 @@ $("overwrite").onclick = overwrite;
 $("take-theirs").onclick = () => discardAndOpen(knownState().key);
 $("delete").onclick = async () => {
     const seen = knownState();
-    if (await confirmed(`Delete ${printable(seen.key)}?`, "Delete")) change(() => remove(seen));
+    const question = `Delete ${printable(seen.key)}?${draftWarning()}`;
+    if (await confirmed(question, "Delete")) change(() => remove(seen));
 };
 $("download").onclick = () => download(storedState());
 $("curl-read").onclick = () => copyAsCurl(({key}) => ({path: keyPath(key)}));

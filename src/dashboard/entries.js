@@ -3,7 +3,7 @@
 import {explainRead, load} from "./api.js";
 import {keyOf, printable, rawOfJson} from "./bytes.js";
 import {$, badge, html, update} from "./dom.js";
-import {clock, count, plural} from "./format.js";
+import {count, moment, plural} from "./format.js";
 import {replicaOf} from "./model.js";
 
 const ENTRIES_MAX = 10;
@@ -49,7 +49,7 @@ function entryRow(entry) {
         html("td", {}, operation.op, conditionOf(operation)),
         clipped("key" in operation && printable(keyOf(operation))),
         clipped(detailOf(operation)),
-        html("td", {}, clock(new Date(entry.time))),
+        html("td", {}, moment(Date.parse(entry.time))),
         [entry.hash, entry.previous_hash].map(hash =>
             html("td", {}, html("code", {}, hash.slice(0, HASH_DIGITS))),
         ),
@@ -67,6 +67,7 @@ export async function showEntries({cluster, group, caller, isOld}) {
     const replica = replicaOf(cluster.self, group);
     if (group !== shownGroup) showInstead(isOld ? "The entries have not been read." : "Reading…");
     shownGroup = group;
+    if (!cluster.groups.some(({id}) => id === group)) return showInstead("There is no such log.");
     if (!caller?.admin)
         return showInstead("Only a token with the right admin may read the entries.");
     if (!replica) return showInstead("This node has no replica of the group.");

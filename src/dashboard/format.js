@@ -7,7 +7,7 @@ const SIZE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB"];
 const whole = new Intl.NumberFormat("en", {maximumFractionDigits: 0});
 const short = new Intl.NumberFormat("en", {maximumSignificantDigits: 3});
 const timeOfDay = new Intl.DateTimeFormat("en", {timeStyle: "medium", hourCycle: "h23"});
-const dayOfYear = new Intl.DateTimeFormat("en", {month: "short", day: "numeric"});
+const date = new Intl.DateTimeFormat("en", {dateStyle: "medium"});
 const conjunction = new Intl.ListFormat("en-GB");
 
 const orUnknown = format => value =>
@@ -37,12 +37,13 @@ export const age = orUnknown(ms =>
     ms < 9950 ? `${(Math.max(0, ms) / 1000).toFixed(1)} s ago` : `${duration(ms)} ago`,
 );
 
+/* Returns only the time of day, for the ticks of an axis. Any other time is a moment(). */
 export const clock = timeMs => timeOfDay.format(timeMs);
 
-/* Returns the time of day, and also the date if that differs from the date of nowMs. */
-export function moment(timeMs, nowMs) {
-    const day = dayOfYear.format(timeMs);
-    return day === dayOfYear.format(nowMs) ? clock(timeMs) : `${day}, ${clock(timeMs)}`;
+/* Returns the time of day in the browser's zone, and also the date unless that is today. */
+export function moment(timeMs) {
+    const day = date.format(timeMs);
+    return day === date.format(Date.now()) ? clock(timeMs) : `${day}, ${clock(timeMs)}`;
 }
 
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;

@@ -6,29 +6,22 @@
  * bytes.js).
  */
 
-import {explainRead, load, sleep, watch} from "./api.js";
-import {
-    keyOf,
-    percentDecoded,
-    percentEncoded,
-    printable,
-    rawOfJson,
-    rawOfPrintable,
-} from "./bytes.js";
-import {$, badge, html, say, update} from "./dom.js";
+import {explainRead, reasonOf, sleep, watch} from "./api.js";
+import {keyOf, percentDecoded, percentEncoded, printable, rawOfPrintable} from "./bytes.js";
+import {$, badge, classes, html, say, update} from "./dom.js";
 import "./editor.js";
-import {clock, count, duration} from "./format.js";
+import {readPage} from "./folder.js";
+import {count, duration, moment} from "./format.js";
 import {closeKey, editor, followKey, leaveKey, openKey, openedKey} from "./opened.js";
+import {mayWriteSome, readableGrants} from "./rights.js";
 import {followVersions} from "./versions/list.js";
 
-const ROWS_MAX = 25;
 const RELIST_MS_MIN = 500;
 const RELIST_MS_MAX = 5000;
 const CURRENT_MS_MAX = RELIST_MS_MAX + 3000; // An older list is shown with its time.
 const LIST_MS_MAX = 10000;
 const RETRY_MS = 2000;
-const FORBIDDEN = "This token may not list these keys. Enter a prefix that it may read.";
-const NO_PAGE = {rows: [], next: null, readMs: null};
+const NO_PAGE = {rows: [], next: null, readMs: null, deletedFailure: null};
 
 let prefix = "";
 let starts = [""]; // The first keys of the pages up to the one that is shown.
@@ -39,31 +32,12 @@ let isWatching = false;
 let following = null; // The controller that ends the watch and the listing.
 let isNavigating = false; // True while the view moves to the place that the URL names.
 
-function rowOf(item) {
-    return {path: keyOf(item), isFolder: item.folder, revision: item.revision, ttl: item.ttl};
-}
-
-/* Reads one row more than the list shows, which is the first row of the next page. */
-async function readPage(start, signal) {
-    const range = `keys_only&prefix=${percentEncoded(prefix)}&start=${percentEncoded(start)}`;
-    const rows = [];
-    for (let after = ""; after !== null && rows.length <= ROWS_MAX; ) {
-        const query = `${range}&limit=${ROWS_MAX + 1}&after=${percentEncoded(after)}`;
-        const {items, next, next_encoding} = await load(`kv?${query}&delimiter=/`, {signal});
-        signal.throwIfAborted();
-        rows.push(...items.map(rowOf));
-        after = next === null ? null : rawOfJson(next, next_encoding);
-    }
-    return {rows: rows.slice(0, ROWS_MAX), next: rows[ROWS_MAX]?.path ?? null, readMs: Date.now()};
-}
-
 /* A write into a folder that is listed changes nothing here, so a busy folder causes no scans. */
 function changesPage(event) {
     const key = keyOf(event);
     if (key < starts.at(-1) || (page.next !== null && key > page.next)) return false;
-    return (
-        event.op === "delete" || !page.rows.some(row => row.isFolder && key.startsWith(row.path))
-    );
+    const isAround = row => row.isFolder && !row.isDeleted && key.startsWith(row.path);
+    return event.op === "delete" || !page.rows.some(isAround);
 }
 
 // ---- the list ----
@@ -71,7 +45,7 @@ function changesPage(event) {
 const isCurrent = () => failure === null && Date.now() - page.readMs <= CURRENT_MS_MAX;
 
 /* A TTL does not run without a leader, so it is counted down only while the list is current. */
-function keyRow({path, isFolder, revision, ttl}) {
+function keyRow({path, isFolder, isDeleted, revision, ttl}) {
     const leftMs = ttl * 1000 - (isCurrent() ? Date.now() - page.readMs : 0);
     const name = printable(path.slice(prefix.lastIndexOf("/") + 1) || path);
     const open = () => {
@@ -85,13 +59,14 @@ function keyRow({path, isFolder, revision, ttl}) {
             "button",
             {
                 type: "button",
-                class: isFolder ? "folder" : "key",
+                class: classes(isFolder ? "folder" : "key", isDeleted && "deleted"),
                 "aria-current": String(!isFolder && path === openedKey()),
                 onclick: isFolder ? () => enter(path) : open,
             },
             html("span", {class: "bytes clipped", title: name}, name),
             ttl !== undefined && badge("warn", `expires in ${duration(leftMs)}`),
-            !isFolder && html("small", {}, `revision ${count(revision)}`),
+            isDeleted && badge("note", isFolder ? "only deleted keys" : "deleted"),
+            !isFolder && !isDeleted && html("small", {}, `revision ${count(revision)}`),
         ),
     );
 }
@@ -110,13 +85,27 @@ function crumbs() {
     ];
 }
 
+function grantButton({prefix: path, single_key: isSingleKey}) {
+    const onclick = () => (isSingleKey ? openKey(path) : enter(path));
+    const name = html("span", {class: "bytes"}, printable(path));
+    return html("button", {key: path, type: "button", onclick}, name);
+}
+
+function describeRefusal() {
+    const grants = readableGrants();
+    if (grants?.length === 0) return "This token may not read any key.";
+    return `This token may not list these keys.${grants === null ? "" : " It may read:"}`;
+}
+
 /* Returns the kind and the text of the message below the list. */
 function describeList() {
-    if (failure?.code === "forbidden") return ["note", FORBIDDEN];
+    if (failure?.code === "forbidden") return ["note", describeRefusal()];
     if (!isCurrent()) {
-        const age = page.readMs === null ? "" : ` The list is that of ${clock(page.readMs)}.`;
+        const age = page.readMs === null ? "" : ` The list is that of ${moment(page.readMs)}.`;
         return failure ? ["warn", explainRead(failure) + age] : ["note", `Reading…${age}`];
     }
+    if (page.deletedFailure !== null)
+        return ["warn", `Deleted keys are missing here: ${reasonOf(page.deletedFailure)}.`];
     if (page.rows.length === 0)
         return ["note", starts.length > 1 ? "There are no more keys." : "There are no keys here."];
     return isWatching
@@ -126,6 +115,8 @@ function describeList() {
 
 function showList() {
     say($("found"), ...describeList());
+    update($("readable"), failure?.code === "forbidden" && readableGrants()?.map(grantButton));
+    $("new-key").hidden = !mayWriteSome();
     update($("crumbs"), crumbs());
     update($("key-list"), page.rows.map(keyRow));
     $("pages").hidden = starts.length === 1 && page.next === null;
@@ -142,7 +133,7 @@ async function keepListed(signal, onListed) {
         isOutdated = false;
         try {
             const limit = AbortSignal.any([signal, AbortSignal.timeout(LIST_MS_MAX)]);
-            page = await readPage(starts.at(-1), limit);
+            page = await readPage(prefix, starts.at(-1), limit);
             dueMs = performance.now() + RELIST_MS_MAX;
             failure = null;
             onListed();
@@ -201,7 +192,7 @@ function recordPlace(method = "pushState") {
 }
 
 function enter(path) {
-    const hadFocus = $("key-list").contains(document.activeElement);
+    const hadFocus = document.activeElement.matches("#key-list *, #readable *");
     prefix = path;
     starts = [""];
     page = NO_PAGE;

@@ -209,20 +209,19 @@ function isMoving(report, groups, previous) {
 }
 
 /* The nodes count only the missing replicas on nodes that are up, so `replicasLeft` adds the
- * others. `replicasLeftMax` is the most that the page has seen during this move. */
-function describeMove(report, groups, previous) {
+ * others. */
+function describeMove(report, tablets, groups, previous) {
     const {shards, waiting_for: obstacles} = report;
     const replicasToFill = sum(shards.map(shard => shard.replicas_to_fill));
     const replicasLeft =
         replicasToFill +
         sum(obstacles.filter(({reason}) => reason === "down").map(({replicas}) => replicas));
-    const moves = isMoving(report, groups, previous);
     return {
-        isMoving: moves,
+        isMoving: isMoving(report, groups, previous),
         replicasToFill,
         bytesToFill: sum(shards.map(shard => shard.bytes_to_fill)),
         replicasLeft,
-        replicasLeftMax: moves ? Math.max(previous?.replicasLeftMax ?? 0, replicasLeft) : 0,
+        replicasWanted: sum(tablets.map(({replicas}) => replicas.length)),
         isBlocked:
             replicasToFill === 0 &&
             (obstacles.length > 0 || groups.some(group => group.state === "lost")),
@@ -281,7 +280,7 @@ export function describeCluster(overview, previous) {
         shards: cluster.shards,
         canLose: isFormed && !isForming ? Math.min(...groups.map(group => group.canLose)) : null,
         epoch: cluster.placement_epoch,
-        ...describeMove(cluster, groups, previous),
+        ...describeMove(cluster, tablets, groups, previous),
     };
 }
 

@@ -1,6 +1,6 @@
 /* nodes.js - the top of the overview: the figures of the whole cluster, and rows for zones and nodes. */
 
-import {$, badge, classes, html, update} from "./dom.js";
+import {$, badge, classes, html, update, verdict} from "./dom.js";
 import {age, count, duration, latency, plural, size} from "./format.js";
 import {DATA_GROUP, addressesOf, incomingOf, largest, replicaOf, sum, wholeSum} from "./model.js";
 
@@ -118,7 +118,7 @@ function zoneRow({name, nodes}, {cluster: {dataGroups}, isOld}) {
         "tr",
         {key: name},
         html("th", {scope: "row"}, name ?? "no zone"),
-        html("td", {}, isOld ? badge("note", `was: ${reach}`) : badge(kind, reach)),
+        html("td", {}, verdict(isOld, kind, reach)),
         figures.map(figure => html("td", {class: "number"}, figure)),
     );
 }

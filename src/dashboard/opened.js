@@ -6,14 +6,20 @@
  */
 
 import {Refusal, explainRead, keyPath, reasonOf, request} from "./api.js";
-import {hex, printable, rawOfBytes, rawOfPrintable, textOf} from "./bytes.js";
+import {fieldOf, hex, printable, rawOfBytes, rawOfPrintable} from "./bytes.js";
 import {$, confirmed, say, update} from "./dom.js";
-import {clock, count, plural} from "./format.js";
+import {count, moment, plural} from "./format.js";
+import {mayWrite, rights} from "./rights.js";
 
 const BINARY_BYTES_SHOWN = 256;
 const THEIR_CHARACTERS_SHOWN = 10000;
 const READ_MS_MAX = 2000; // A read that takes longer casts doubt on what is shown.
 const CHECKING = "Checking whether the key has changed…";
+const FORM_NOTES = {
+    plain: "",
+    escaped: " The value has invisible characters, so each \\xNN in the field stands for a byte.",
+    binary: " The value is binary: it is shown in hexadecimal, and cannot be edited.",
+};
 
 export const ABSENT = 0; // The revision of a key that does not exist.
 export const fields = $("editor").elements;
@@ -28,8 +34,8 @@ const keyField = $("reader").elements.key;
  * @property {string} key
  * @property {number} revision
  * @property {string} raw The value.
- * @property {boolean} isBinary True if a text field would change the bytes of the value.
- * @property {string} lineEnd The line end of the value, which a text field changes to "\n".
+ * @property {import("./bytes.js").Form} form
+ * @property {string} text The value in that form.
  * @property {?string} lease
  *
  * @typedef {{lease: ?string, ttl: ?string}} Expiry
@@ -39,10 +45,7 @@ const keyField = $("reader").elements.key;
 
 /** @type {(key: string, revision: number, raw: string, lease: ?string) => State} */
 export function stateOf(key, revision, raw, lease) {
-    const text = textOf(raw);
-    const lineEnd = text?.includes("\r\n") ? "\r\n" : "\n";
-    const isBinary = text === null || text !== text.replace(/\r\n?|\n/g, lineEnd);
-    return {key, revision, raw, isBinary, lineEnd, lease};
+    return {key, revision, raw, lease, ...fieldOf(raw)};
 }
 
 /** @type {(key: string) => State} */
@@ -53,7 +56,7 @@ let known = absent(""); // The state to which the fields belong.
 let stage = "named";
 /** @type {?string} A sentence that says why `known` may be out of date. */
 let doubt = null;
-/** @type {?{kind: string, text: string, isUnknown: boolean}} The result of the last action. */
+/** @type {?{kind: string, text: string, isUnknown: boolean, timeMs: number}} The last result. */
 let outcome = null;
 /** @type {?State} The stored state, if it conflicts with the user's text. */
 let theirs = null;
@@ -74,26 +77,32 @@ export const storedState = () => theirs ?? known;
 export const losesExpiry = () => hasExpired && fields.ttl.value === "";
 export const hasUnsavedText = () => isEdited;
 
+/* Returns a sentence for the question before an action that replaces the user's text. */
+export const draftWarning = () =>
+    isEdited ? " Your unsaved changes in the editor will be discarded." : "";
+
 // ---- showing ----
 
 /** @type {(state: State) => string} */
-function displayed({raw, isBinary}) {
-    if (!isBinary) return textOf(raw) ?? "";
+function displayed({raw, form, text}) {
+    if (form.kind !== "binary") return text;
     const digits = Array.from(raw.slice(0, BINARY_BYTES_SHOWN), hex).join(" ");
     return raw.length > BINARY_BYTES_SHOWN ? `${digits} …` : digits;
 }
 
 function describeKey() {
-    const {key, revision, raw, isBinary, lease} = known;
-    const binary = isBinary
-        ? " The value is binary: it is shown in hexadecimal, and cannot be edited."
-        : "";
+    const {key, revision, raw, form, lease} = known;
+    const note = FORM_NOTES[form.kind];
+    const offer = (/** @type {string} */ text) =>
+        mayWrite(key) ? text : " This token may not write this key.";
     if (stage === "named" && key !== "")
-        return `This key has not been read. Write creates it, unless it exists.${binary}`;
+        return `This key has not been read.${offer(" Write creates it, unless it exists.")}${note}`;
     if (stage !== "read") return "";
-    if (revision === ABSENT) return theirs ? "" : "This key does not exist. Write creates it.";
+    if (revision === ABSENT)
+        return theirs ? "" : `This key does not exist.${offer(" Write creates it.")}`;
     const leased = lease === null ? "" : `, with lease ${lease}`;
-    return `Revision ${count(revision)}, ${plural(raw.length, "byte")}${leased}.${binary}`;
+    const bytes = plural(raw.length, "byte");
+    return `Revision ${count(revision)}, ${bytes}${leased}.${note}${offer("")}`;
 }
 
 /** @type {(stored: State) => string} */
@@ -116,23 +125,33 @@ function showConflict() {
     update($("their-value"), text.slice(0, THEIR_CHARACTERS_SHOWN), rest);
 }
 
+function showControls() {
+    const isBinary = known.form.kind === "binary";
+    const isWritable = mayWrite(known.key);
+    const isLocked = isChanging || (stage !== "named" && !isWritable);
+    fields.value.readOnly = isLocked || isBinary;
+    fields.type.readOnly = fields.ttl.readOnly = isLocked;
+    $("write").disabled = !isWritable || (isBinary && known.revision !== ABSENT);
+    $("delete").disabled = !isWritable || known.revision === ABSENT;
+    $("overwrite").disabled = $("curl-write").disabled = !isWritable;
+    $("download").disabled = storedState().revision === ABSENT;
+}
+
 function show() {
-    say($("outcome"), outcome?.kind ?? "note", outcome?.text);
-    say($("key-state"), "note", describeKey());
+    // A failure outlasts its cause, so it gets its time.
+    const time = outcome?.kind === "bad" && `${moment(outcome.timeMs)}: `;
+    say($("outcome"), outcome?.kind ?? "note", [time, outcome?.text]);
+    say($("key-state"), known.form.kind === "escaped" ? "warn" : "note", describeKey());
     say($("doubt"), "warn", doubt);
     showConflict();
-    fields.value.readOnly = isChanging || known.isBinary;
-    fields.type.readOnly = fields.ttl.readOnly = isChanging;
-    $("write").disabled = known.isBinary && known.revision !== ABSENT;
-    $("delete").disabled = known.revision === ABSENT;
-    $("download").disabled = storedState().revision === ABSENT;
+    showControls();
     editor.dispatchEvent(new Event("show"));
 }
 
-/** Shows the result of an action. A failure outlasts its cause, so it gets its time.
+/** Shows the result of an action.
  * @type {(kind: string, text: string, isUnknown?: boolean) => void} */
 export function report(kind, text, isUnknown = false) {
-    outcome = {kind, text: kind === "bad" ? `${clock(Date.now())}: ${text}` : text, isUnknown};
+    outcome = {kind, text, isUnknown, timeMs: Date.now()};
     show();
 }
 
@@ -186,17 +205,11 @@ async function fetchKey(key, revision, options) {
     return {state: stateOf(key, revisionOf(response), raw, lease), type, lease, ttl};
 }
 
-const isWorking = () =>
-    isEdited || (known.revision !== ABSENT && document.activeElement === fields.value);
-
 /** @type {(found: Found) => void} */
 function accept({state, type, lease, ttl}) {
     const isOther = state !== null && state.revision !== known.revision;
-    if (state !== null) {
-        if (isOther && isWorking()) theirs = state;
-        else if (isEdited) theirs = null;
-        else fill(state, type);
-    }
+    if (state !== null && isEdited) theirs = isOther ? state : null;
+    else if (state !== null) fill(state, type);
     const hadExpiry = known.lease !== null || (!isTtlEdited && fields.ttl.value !== "");
     hasExpired = theirs?.revision === ABSENT && (hasExpired || hadExpiry);
     if (document.activeElement !== fields.ttl || isOther) fillExpiry({lease, ttl});
@@ -206,7 +219,7 @@ function accept({state, type, lease, ttl}) {
 async function read(isBackground = false) {
     const thisRead = (lastRead = {beganMs: performance.now()});
     const {key, revision} = known;
-    const seen = isWorking() ? storedState().revision : revision;
+    const seen = storedState().revision;
     try {
         const found = await fetchKey(key, isBackground ? seen : ABSENT, {isBackground});
         if (lastRead !== thisRead) return;
@@ -350,6 +363,7 @@ $("reader").onsubmit = (/** @type {Event} */ event) => {
     event.preventDefault();
     openKey(known.key);
 };
+rights.addEventListener("change", show);
 addEventListener("beforeunload", event => {
     if (isEdited) event.preventDefault();
 });

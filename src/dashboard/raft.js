@@ -3,8 +3,8 @@
 
 import {explainChange, post} from "./api.js";
 import {$, badge, classes, confirmed, html, say, spoken, svg, update} from "./dom.js";
-import {listEvents} from "./events.js";
-import {age, clock, count, duration, list, subject} from "./format.js";
+import {eventsOfGroup, listEvents} from "./events.js";
+import {age, count, duration, list, moment, subject} from "./format.js";
 import * as history from "./history.js";
 import {chooseColumns, leaderOf, reconcile, termAt} from "./logs.js";
 import {MEMBERS_GROUP, groupName, isLinked, largest, pairsOf, replicaOf} from "./model.js";
@@ -244,15 +244,15 @@ function showSlider({cluster, isOld, nowMs}) {
     const beginMs = history.beginningOf(cluster);
     const isLive = pastMs === null && !isOld;
     const timeMs = pastMs ?? cluster.timeMs;
-    const label = isLive ? clock(timeMs) : `${clock(timeMs)}, ${duration(nowMs - timeMs)} ago`;
+    const label = isLive ? moment(timeMs) : `${moment(timeMs)}, ${duration(nowMs - timeMs)} ago`;
     Object.assign($("slider"), {
         min: Math.floor(beginMs / 1000),
         max: Math.ceil(cluster.timeMs / 1000),
     });
     $("slider").value = pastMs === null ? $("slider").max : Math.round(pastMs / 1000);
-    $("slider").setAttribute("aria-valuetext", isLive ? "Live" : clock(timeMs));
+    $("slider").setAttribute("aria-valuetext", isLive ? "Live" : moment(timeMs));
     $("live").setAttribute("aria-pressed", isLive);
-    update($("timeline-begin"), clock(beginMs));
+    update($("timeline-begin"), moment(beginMs));
     say($("shown-time"), isLive ? "note" : "warn", label);
     showTimeline(cluster, beginMs);
 }
@@ -332,10 +332,8 @@ function showGroups({cluster, group}) {
 }
 
 function showGroupEvents({id}) {
-    const events = shown.events?.filter(
-        event => event.groups?.includes(id) && event.time_ms <= (pastMs ?? Infinity),
-    );
-    listEvents($("group-events"), events?.slice(-EVENTS_MAX), shown.nowMs);
+    const events = eventsOfGroup(shown, id)?.filter(event => event.time_ms <= (pastMs ?? Infinity));
+    listEvents($("group-events"), events?.slice(-EVENTS_MAX));
 }
 
 addEventListener("hashchange", () => {
@@ -364,7 +362,7 @@ export function showRaft(state) {
     update(
         $("raft-state"),
         (pastMs !== null || state.isOld) && [
-            badge("warn", `At ${clock(pastMs ?? cluster.timeMs)}`),
+            badge("warn", `At ${moment(pastMs ?? cluster.timeMs)}`),
             " ",
         ],
         logs.length > 0 ? describe(logs) : "No replica has reported its log.",

@@ -1,7 +1,7 @@
 /* shards.js - shows the shards, and a map of which node has which tablet. */
 
-import {$, badge, classes, html, spoken, update} from "./dom.js";
-import {count, duration, list, plural, size} from "./format.js";
+import {$, badge, classes, html, spoken, update, verdict} from "./dom.js";
+import {count, duration, list, moment, plural, size} from "./format.js";
 import {incomingOf, largest, replicaOf, sum, wholeSum} from "./model.js";
 
 const ZONE_COLUMNS_MAX = 5;
@@ -24,11 +24,14 @@ function shardCondition(shard, groups, {isMoving, isBlocked}) {
         : ["warn", "cannot lose a node"];
 }
 
+const was = isOld => isOld && "was: ";
+const asOf = ({cluster, isOld}) => isOld && [badge("warn", `At ${moment(cluster.timeMs)}`), " "];
+
 const groupsOf = (shard, {dataGroups}) => dataGroups.filter(({id}) => shard.tablets.includes(id));
 
 /* A large cluster has one card for all shards in the same condition, the worst first. */
-function shardCards(cluster) {
-    if (!cluster.isLarge) return cluster.shards.map(shard => shardCard(shard, cluster));
+function shardCards(cluster, isOld) {
+    if (!cluster.isLarge) return cluster.shards.map(shard => shardCard(shard, cluster, isOld));
     const conditionOf = shard => shardCondition(shard, groupsOf(shard, cluster), cluster);
     const conditions = cluster.shards.map(conditionOf);
     const texts = ["bad", "warn", "busy", "good"].flatMap(wanted =>
@@ -36,7 +39,7 @@ function shardCards(cluster) {
     );
     return [...new Set(texts)].map(text => {
         const shards = cluster.shards.filter((_, i) => conditions[i][1] === text);
-        if (shards.length === 1) return shardCard(shards[0], cluster);
+        if (shards.length === 1) return shardCard(shards[0], cluster, isOld);
         const total = name => wholeSum(shards.map(shard => shard[name]));
         return html(
             "li",
@@ -45,15 +48,15 @@ function shardCards(cluster) {
                 "header",
                 {},
                 html("h3", {}, `${shards.length} shards`),
-                badge(...conditionOf(shards[0])),
+                verdict(isOld, ...conditionOf(shards[0])),
             ),
-            html("p", {}, `${plural(total("keys"), "key")}, ${size(total("bytes"))}`),
+            html("p", {}, was(isOld), `${plural(total("keys"), "key")}, ${size(total("bytes"))}`),
             html("p", {class: "note"}, `Shards ${shards.map(shard => shard.id).join(", ")}`),
         );
     });
 }
 
-function shardCard(shard, cluster) {
+function shardCard(shard, cluster, isOld) {
     const groups = groupsOf(shard, cluster);
     return html(
         "li",
@@ -62,11 +65,12 @@ function shardCard(shard, cluster) {
             "header",
             {},
             html("h3", {}, `Shard ${shard.id}`),
-            badge(...shardCondition(shard, groups, cluster)),
+            verdict(isOld, ...shardCondition(shard, groups, cluster)),
         ),
         html(
             "p",
             {},
+            was(isOld),
             `${plural(shard.tablets.length, "tablet")}, ${plural(shard.keys, "key")}, `,
             size(shard.bytes),
         ),
@@ -225,23 +229,27 @@ function describeProgress({nodes, groups, findings, replicasToFill, bytesToFill}
         : {text: "The move has not finished, and no copy is known to be under way."};
 }
 
-function showProgress(cluster) {
-    const {isMoving, replicasLeft, replicasLeftMax} = cluster;
-    const {isComplete, text} = describeProgress(cluster);
+/* The bar depends only on the present report, so that every page shows the same progress. */
+function showProgress(state) {
+    const {isMoving, replicasLeft, replicasWanted} = state.cluster;
+    const {isComplete, text} = describeProgress(state.cluster);
+    const isKnown = isComplete || replicasLeft > 0;
+    const placed = replicasWanted - replicasLeft;
     $("moves").hidden = !isMoving;
-    const bar = $("moves-bar");
-    if (isComplete) bar.value = 1;
-    else if (isMoving && replicasLeft > 0) bar.value = 1 - replicasLeft / replicasLeftMax;
-    else bar.removeAttribute("value");
-    update($("moves-left"), text);
+    if (isKnown) $("moves-bar").value = placed / replicasWanted;
+    else $("moves-bar").removeAttribute("value");
+    update($("moves-left"), asOf(state), text);
+    update($("moves-done"), isKnown && `${placed} of ${replicasWanted} replicas are in place.`);
 }
 
-function showTransactions({nodes, reporting, dataGroups}) {
+function showTransactions(state) {
+    const {nodes, reporting, dataGroups} = state.cluster;
     const total = name => sum(reporting.map(node => node.report.status.cross_tablet?.[name]));
     const ageMs = largest(dataGroups.map(group => group.intentAgeMs));
     const isKnown = dataGroups.every(group => group.replicas.length > 0);
     update(
         $("cross-tablet"),
+        asOf(state),
         `Since the ${reporting.length < nodes.length ? "reachable " : ""}nodes started: `,
         `${plural(total("transactions"), "transaction")} across tablets, `,
         `${plural(total("conflicts"), "conflict")}. `,
@@ -251,9 +259,10 @@ function showTransactions({nodes, reporting, dataGroups}) {
     );
 }
 
-export function showShards({cluster}) {
-    showTransactions(cluster);
-    showProgress(cluster);
-    update($("shard-list"), shardCards(cluster));
-    showMap(cluster);
+export function showShards(state) {
+    showTransactions(state);
+    showProgress(state);
+    update($("shard-list"), shardCards(state.cluster, state.isOld));
+    update($("map-time"), asOf(state));
+    showMap(state.cluster);
 }

@@ -2,7 +2,7 @@
  * details. */
 
 import {$, html, update} from "./dom.js";
-import {clock} from "./format.js";
+import {moment} from "./format.js";
 
 const KINDS = {error: "bad", warning: "warn", progress: "busy", ok: "good", info: "note"};
 const SAME_CODE_MAX = 3; // A large cluster may have the same finding for each of its nodes.
@@ -25,7 +25,7 @@ function describeElection(cluster, elections) {
     const last = elections.at(-1);
     const isRecent = last !== undefined && cluster.timeMs - last.time_ms < RECENT_ELECTION_MS;
     const isSettled = !cluster.isMoving && cluster.dataGroups.every(group => group.state === "led");
-    return isRecent && isSettled ? [`At ${clock(last.time_ms)}, ${last.text}`] : [];
+    return isRecent && isSettled ? [`At ${moment(last.time_ms)}, ${last.text}`] : [];
 }
 
 function show(kind, headline, ...details) {

@@ -143,7 +143,7 @@ ui_files = src/dashboard/index.html src/dashboard/style.css src/dashboard/icon.s
     src/dashboard/curl.js src/dashboard/dom.js src/dashboard/editor.js src/dashboard/entries.js \
     src/dashboard/events.js src/dashboard/faults.js src/dashboard/format.js src/dashboard/history.js \
     src/dashboard/keys.js src/dashboard/login.js src/dashboard/logs.js src/dashboard/model.js \
-    src/dashboard/nodes.js src/dashboard/opened.js \
+    src/dashboard/focus.js src/dashboard/folder.js src/dashboard/nodes.js src/dashboard/opened.js src/dashboard/rights.js \
     src/dashboard/versions/diff.js src/dashboard/versions/list.js src/dashboard/versions/revert.js \
     src/dashboard/raft.js src/dashboard/shards.js src/dashboard/summary.js
 src/http/ui_files.inc: $(ui_files) $(CHART_JS_DIR)/chart.min.js src/http/local.mk

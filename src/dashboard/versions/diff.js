@@ -94,12 +94,16 @@ export function diffLines(old, now) {
 
 // ---- showing ----
 
-/** The sign and the spoken word tell the kinds apart without colors.
+/** The sign and the spoken word tell the kinds apart without colors. Tabs are marked, because
+ * they look like spaces.
  * @type {(line: Line) => HTMLElement} */
 function lineRow({kind, text}) {
     const color = {same: "", removed: "bad", added: "good"}[kind];
     const word = kind !== "same" && spoken(`${kind}: `);
-    const line = html("span", {class: "bytes"}, printableLine(text));
+    const parts = printableLine(text)
+        .split(/(\t+)/)
+        .map(part => (part.startsWith("\t") ? html("span", {class: "tabs"}, part) : part));
+    const line = html("span", {class: "bytes"}, parts);
     return html("li", {class: `${kind} ${color}`}, word, line);
 }
 
@@ -144,7 +148,7 @@ export function compare(from, to) {
     const only = (/** @type {string} */ text) => ({sentences: [...sentences, text], rows: []});
     if (from.raw === to.raw) return only(from.raw === null ? "" : "The values are equal.");
 
-    const texts = sides.map(({raw}) => (raw?.includes("\0") ? null : textOf(raw ?? "")));
+    const texts = sides.map(({raw}) => textOf(raw ?? ""));
     if (!texts.every(text => text !== null)) {
         const [before, after] = sides.map(({raw}) => size(raw?.length ?? 0));
         return only(`The values differ (${before} and ${after}). Binary values are not shown.`);

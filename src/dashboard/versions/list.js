@@ -1,16 +1,17 @@
 /* list.js - lists the lasting versions of the opened key, and compares two of them.
  *
  * The list is read when the key changes, and every few seconds, because a purge or a new rule
- * changes no revision.
+ * changes no revision. Its rows stay in place while the pointer aims at one of them.
  */
 
 import {explainRead, load} from "../api.js";
-import {keyOf, percentEncoded, printable, rawOfText} from "../bytes.js";
+import {keyOf, percentEncoded, rawOfJson} from "../bytes.js";
 import {compare} from "./diff.js";
 import {$, badge, html, say, spoken, update} from "../dom.js";
-import {count, moment, size} from "../format.js";
+import {count, size} from "../format.js";
 import {editor, isKeyRead, storedState} from "../opened.js";
-import {fetchVersion, putBack} from "./revert.js";
+import {isAdmin, mayList, mayWrite} from "../rights.js";
+import {authorOf, fetchVersion, isAt, putBack, timeOf} from "./revert.js";
 
 const REREAD_MS = 5000;
 const COMPARED_BYTES_MAX = 256 * 1024;
@@ -22,6 +23,8 @@ const CHANGE_KINDS = {put: "good", delete: "bad", expire: "warn", touch: "busy"}
  * @typedef {object} Listing What the page knows about the versions of one key.
  * @property {string} key
  * @property {?Version[]} versions Newest first; null until they have been read.
+ * @property {?Version[]} held The versions that are listed while the pointer is on the list.
+ * @property {boolean} hasRule False if it is known that no rule covers the key.
  * @property {any} failure The error of the last read, or null.
  * @property {boolean} isReading
  * @property {number} revision The revision that the key had when the last read began.
@@ -93,10 +96,11 @@ async function loadDifference(own, pair, isBackground) {
     }
 }
 
-/** Compares the versions that the user has chosen, or else the last two.
+/** Compares the versions that the user has chosen, or else the last two. It stands still with the
+ * list, because a shorter difference would scroll the page.
  * @type {(own: Listing, isBackground: boolean) => void} */
 function showComparison(own, isBackground) {
-    const versions = own.versions ?? [];
+    const versions = own.held ?? own.versions ?? [];
     $("comparison").hidden = versions.length < 2;
     if (versions.length < 2) {
         own.compared = null;
@@ -119,24 +123,28 @@ function showComparison(own, isBackground) {
 
 // ---- the list ----
 
-/** @type {(version: Version) => HTMLElement} */
-function authorOf({author, adopted, change}) {
-    if (author) return html("span", {class: "bytes author"}, printable(rawOfText(author)));
-    const absence = change === "expire" ? "" : "no token";
-    return html("span", {class: "note author"}, adopted ? "author unknown" : absence);
-}
+/** @type {(own: Listing, version: Version) => boolean} */
+const isPresent = ({versions}, version) =>
+    idOf(version) === idOf(versions?.[0] ?? version) && isAt(version, storedState().revision);
 
-/** @type {(version: Version, isPresent: boolean) => HTMLElement} */
-function versionRow(version, isPresent) {
-    const {revision, change, bytes, adopted, expires, purged} = version;
-    const time = new Date(version.time_us / 1000);
+/** @type {(own: Listing, version: Version) => boolean} */
+const canPutBack = (own, version) =>
+    hasValue(version) && !isPresent(own, version) && mayWrite(own.key);
+
+/** @type {(own: Listing, version: Version) => HTMLElement} */
+function versionRow(own, version) {
+    const {revision, change, bytes, author, expires, purged} = version;
+    const time = new Date(version.time_us / 1000).toISOString();
     const details = [
         bytes !== undefined && size(bytes),
         expires && "with expiry",
         purged && "purged",
-        isPresent && "present",
+        isPresent(own, version) && "present",
     ];
-    const onclick = () => putBack(version);
+    const onclick = () => {
+        release();
+        putBack(version, own.versions?.[0] ?? version);
+    };
     return html(
         "li",
         {key: idOf(version)},
@@ -145,61 +153,86 @@ function versionRow(version, isPresent) {
             {},
             html("b", {class: "number"}, spoken("Revision "), count(revision)),
             badge(CHANGE_KINDS[change] ?? "note", change),
-            html(
-                "time",
-                {datetime: time.toISOString(), title: time.toISOString()},
-                adopted && "before ",
-                moment(time.getTime(), Date.now()),
-            ),
-            authorOf(version),
+            html("time", {datetime: time, title: time}, timeOf(version)),
+            html("span", {class: author ? "bytes author" : "note author"}, authorOf(version)),
             html("small", {}, details.filter(Boolean).join(", ")),
         ),
-        hasValue(version) &&
-            !isPresent &&
+        canPutBack(own, version) &&
             html("button", {type: "button", onclick}, "Put back", spoken(` ${nameOf(version)}`)),
     );
 }
 
 /** Returns the kind and the content of the message below the list.
  * @type {(own: Listing) => [string, unknown]} */
-function describeListing({versions, failure}) {
+function describeListing({versions, held, hasRule, failure}) {
     if (failure?.code === "no_route")
         return ["note", "This node's version of Trilith has no lasting versions."];
     if (failure !== null) {
         const state = versions?.length ? "may be out of date" : "cannot be read";
         return ["warn", `The versions ${state}. ${explainRead(failure)}`];
     }
+    if (held !== null && JSON.stringify(held) !== JSON.stringify(versions))
+        return ["warn", "The versions have changed. The list follows when the pointer leaves it."];
     if (versions?.length !== 0) return ["note", ""];
+    if (hasRule) return ["note", "This name has no versions."];
     const command = html("code", {}, "trilith versions keep PREFIX --count 20");
-    return ["note", ["No versions are kept of this key. To keep them: ", command]];
+    const advice = isAdmin() ? ["To keep them: ", command] : "An admin can set a rule for it.";
+    return ["note", ["No versions are kept of this key. ", advice]];
 }
 
-function showList() {
-    const versions = listing?.versions ?? [];
-    const isPresent = (/** @type {Version} */ version) =>
-        version === versions[0] &&
-        (version.last_revision ?? version.revision) === storedState().revision;
-    const needsExpiry = (/** @type {Version} */ version) =>
-        version.expires && hasValue(version) && !isPresent(version);
-    const rows = versions.map(version => versionRow(version, isPresent(version)));
-    const [kind, message] = listing === null ? ["note", ""] : describeListing(listing);
+/** @type {(own: Listing) => void} */
+function showList(own) {
+    const versions = own.held ?? own.versions ?? [];
+    const rows = versions.map(version => versionRow(own, version));
     $("versions").hidden = versions.length === 0;
-    $("revert-expiry").hidden = !versions.some(needsExpiry);
+    $("revert-expiry").hidden = !versions.some(each => each.expires && canPutBack(own, each));
     update($("version-list"), rows);
-    say($("versions-note"), kind, message);
+    say($("versions-note"), ...describeListing(own));
 }
 
-/** A key is the first one with its own prefix. Unlike the request for one key, this request does
+function release() {
+    if (!listing?.held) return;
+    listing.held = null;
+    showList(listing);
+    showComparison(listing, true);
+}
+
+/** Resolves to whether a rule keeps the versions of the key.
+ * @type {(key: string) => Promise<boolean>} */
+async function isCovered(key) {
+    /** @type {{rules: {prefix: string, prefix_encoding?: string, count: number}[]}} */
+    const {rules} = await load(`version-rules?prefix=${percentEncoded(key)}`);
+    return rules.some(
+        rule => rule.count > 0 && key.startsWith(rawOfJson(rule.prefix, rule.prefix_encoding)),
+    );
+}
+
+/** A key is the first one with its own prefix. Unlike the request for one key, that request does
  * not fail for a key without versions, which the browser would log as an error every few seconds.
- * @type {(own: Listing) => Promise<void>} */
+ * But it needs the right to the whole prefix. Resolves to null if no rule covers the key.
+ * @type {(key: string) => Promise<?Version[]>} */
+async function fetchVersions(key) {
+    if (mayList(key)) {
+        const {items} = await load(`versions?prefix=${percentEncoded(key)}&limit=1`);
+        if (items.length > 0 && keyOf(items[0]) === key) return items[0].versions;
+        return (await isCovered(key)) ? [] : null;
+    }
+    try {
+        return (await load(`versions?key=${percentEncoded(key)}`)).versions;
+    } catch (error) {
+        if (error.status === 404 && error.code !== undefined) return [];
+        throw error;
+    }
+}
+
+/** @type {(own: Listing) => Promise<void>} */
 async function read(own) {
     own.isReading = true;
     own.revision = storedState().revision;
     try {
-        const {items} = await load(`versions?prefix=${percentEncoded(own.key)}&limit=1`);
-        /** @type {Version[]} */
-        const listed = items.length > 0 && keyOf(items[0]) === own.key ? items[0].versions : [];
-        own.versions = listed.filter(({repeated}) => !repeated);
+        const listed = await fetchVersions(own.key);
+        own.hasRule = listed !== null;
+        own.versions = (listed ?? []).filter(({repeated}) => !repeated);
         own.failure = null;
     } catch (error) {
         own.failure = error;
@@ -217,6 +250,8 @@ async function read(own) {
 const unread = key => ({
     key,
     versions: null,
+    held: null,
+    hasRule: false,
     failure: null,
     isReading: false,
     revision: 0,
@@ -232,7 +267,7 @@ export function followVersions() {
         listing = isKeyRead() ? unread(key) : null;
         $("revert-ttl").value = "";
     }
-    showList();
+    showList(listing ?? unread(key));
     if (listing === null || listing.isReading) return;
     if (revision !== listing.revision || performance.now() >= listing.dueMs) read(listing);
 }
@@ -242,4 +277,9 @@ $("comparison").onchange = () => {
     listing.chosen = [$("diff-from").value, $("diff-to").value];
     showComparison(listing, false);
 };
+// A list that merely appears under a resting pointer gets no such event.
+$("version-list").onpointermove = () => {
+    if (listing !== null) listing.held ??= listing.versions;
+};
+$("version-list").onpointerleave = release;
 editor.addEventListener("show", followVersions);

@@ -1,15 +1,15 @@
 /* revert.js - reads the value of a version, and writes it back as the key's value. */
 
 import {explainRead, keyPath, request, requestJson} from "../api.js";
-import {bytesOfRaw, percentEncoded, printable, rawOfBytes} from "../bytes.js";
+import {bytesOfRaw, percentEncoded, printable, rawOfBytes, rawOfText} from "../bytes.js";
 import {$, confirmed} from "../dom.js";
 import {conditionOf, reportFailure, reportOn} from "../editor.js";
-import {count} from "../format.js";
+import {count, moment} from "../format.js";
 import {
     ABSENT,
     change,
+    draftWarning,
     fields,
-    hasUnsavedText,
     knownState,
     report,
     revisionOf,
@@ -70,28 +70,46 @@ async function writeBack({key, revision: seenRevision}, old, ttl) {
     }
 }
 
-/** @type {(seen: State, version: Version, ttl: string) => string} */
-function questionOf({key, revision, lease}, version, ttl) {
+/** @type {(version: Version) => string} */
+export const timeOf = ({time_us: us, adopted}) => `${adopted ? "before " : ""}${moment(us / 1000)}`;
+
+/** Returns the author's name, or else why there is none.
+ * @type {(version: Version) => string} */
+export function authorOf({author, adopted, change}) {
+    if (author) return printable(rawOfText(author));
+    if (adopted) return "author unknown";
+    return change === "expire" ? "" : "no token";
+}
+
+/** Returns whether a version is the one that a key has at a revision.
+ * @type {(version: Version, revision: number) => boolean} */
+export const isAt = (version, revision) => (version.last_revision ?? version.revision) === revision;
+
+/** @type {(version: Version | undefined) => string} */
+const originOf = version =>
+    version ? ` (${timeOf(version)}, ${version.author ? "by " : ""}${authorOf(version)})` : "";
+
+/** @type {(seen: State, version: Version, newest: Version, ttl: string) => string} */
+function questionOf({key, revision, lease}, version, newest, ttl) {
     const hasExpiry = revision !== ABSENT && (lease !== null || fields.ttl.value !== "");
     const unit = /^\d+$/.test(ttl) ? " s" : "";
-    return [
-        `Write the value and the content type of revision ${count(version.revision)}`,
-        `to ${printable(key)}?`,
+    const present = `${count(revision)}${originOf(isAt(newest, revision) ? newest : undefined)}`;
+    const sentences = [
+        "Write the value and the content type of",
+        `revision ${count(version.revision)}${originOf(version)} to ${printable(key)}?`,
         revision === ABSENT
             ? "This creates the key again, unless it exists by now."
-            : `This replaces revision ${count(revision)}, unless the key has changed since.`,
+            : `This replaces revision ${present}, unless the key has changed since.`,
         hasExpiry && "The key loses its present expiry or lease.",
         ttl ? `It will expire after ${ttl}${unit}.` : "It will never expire.",
-        hasUnsavedText() && "Your unsaved changes in the editor will be discarded.",
-    ]
-        .filter(Boolean)
-        .join(" ");
+    ];
+    return sentences.filter(Boolean).join(" ") + draftWarning();
 }
 
 /** Asks the user, and writes a version back if the key is still as the page showed it before the
  * question. A version does not record its deadline, so one that had an expiry needs a new one.
- * @type {(version: Version) => Promise<void>} */
-export async function putBack(version) {
+ * @type {(version: Version, newest: Version) => Promise<void>} */
+export async function putBack(version, newest) {
     const field = $("revert-ttl");
     const ttl = version.expires ? field.value.trim() : "";
     if (version.expires && ttl === "") {
@@ -101,7 +119,7 @@ export async function putBack(version) {
     }
 
     const seen = storedState();
-    const isAgreed = await confirmed(questionOf(seen, version, ttl), "Put back");
+    const isAgreed = await confirmed(questionOf(seen, version, newest, ttl), "Put back");
     if (!isAgreed || knownState().key !== seen.key) return;
     $("result").scrollIntoView({block: "nearest"});
     await change(() => writeBack(seen, version.revision, ttl), {usesFields: false});

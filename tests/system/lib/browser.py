@@ -130,6 +130,27 @@ class Browser:
     def click(self, selector):
         self.call(self.element(selector) + "/click")
 
+    def point_at(self, selector):
+        """Moves the mouse to the middle of an element, and returns that position."""
+        x, y = self.run(
+            "const element = document.querySelector(arguments[0]);"
+            "element.scrollIntoView({block: 'nearest'});"
+            "const box = element.getBoundingClientRect();"
+            "return [box.x + box.width / 2, box.y + box.height / 2]",
+            selector,
+        )
+        self.devtools("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
+        return x, y
+
+    def click_at(self, x, y):
+        for kind in ("mousePressed", "mouseReleased"):
+            self.devtools(
+                "Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1
+            )
+
+    def has_focus(self, selector):
+        return self.run("return document.activeElement.matches(arguments[0])", selector)
+
     def type(self, selector, text):
         element = self.element(selector)
         self.call(element + "/clear")

@@ -444,18 +444,17 @@ def check_limited_token(browser, node):
     browser.wait("#key-list", "pebble")
     browser.click("#key-list button")
     browser.wait("#result", "5 bytes")
-    browser.click("#write")
-    browser.wait("#result", "may not write")
+    assert "may not write" in browser.text("#result") and browser.texts("#write:disabled")
     browser.show("raft")
     browser.wait("#entries-note", "admin")
-    assert not browser.texts("#successors button, #faults-link")
+    assert not browser.texts("#successors button, #views [href='#faults']")
     assert "secret" not in browser.text("main")
     refused = [
         error["message"]
         for error in browser.console_errors()
         if "401" not in error["message"].split()
     ]
-    assert len(refused) == 2, f"only the first listing and the write may fail: {refused}"
+    assert len(refused) == 1, f"only the first listing may fail: {refused}"
     browser.inspect("limited-token")
     assert node.request("DELETE", "/v1/tokens/shop").status == 200
     browser.wait("#refused", "no longer accepts")

@@ -1,8 +1,10 @@
 """Tests in Chromium that the dashboard's view Keys shows what the node has confirmed, and loses no
 text: directly, behind a proxy that fails, and behind nginx as the manual configures it."""
 
+import base64
 import contextlib
 import http.server
+import json
 import re
 import subprocess
 from pathlib import Path
@@ -12,8 +14,10 @@ import pytest
 
 from lib.browser import ENTER
 from lib.cluster import ROOT, Cluster, free_ports, wait_for
-from lib.dashboard import NODE_OPTIONS, add_token, read_key, serving, sign_in
+from lib.dashboard import NODE_OPTIONS, add_token, enter_token, read_key, serving, sign_in
 from lib.needs import succeeds
+from lib.secured import expect
+from lib.version_rules import keep_versions
 
 pytestmark = [pytest.mark.needs("browser"), pytest.mark.slow]
 
@@ -291,6 +295,112 @@ def test_similar_keys_look_different_and_can_be_typed(browser, node):
     for name, text in zip(sorted(names, key=str.encode), shown, strict=True):
         browser.type("[name=key]", f"like/{text}{ENTER}")
         wait_value(browser, str(names.index(name)))
+
+
+def test_a_number_and_utf16_are_binary(browser, node):
+    open_keys(browser, node)
+    for key, value in (("number", (55).to_bytes(8, "little")), ("wide", "ab".encode("utf-16-le"))):
+        assert node.put(key, value).status == 201
+        read_key(browser, key, f"{len(value)} bytes. The value is binary")
+        assert browser.value("textarea") == value.hex(" ")
+        assert len(browser.texts("textarea:read-only, #write:disabled")) == 2
+
+
+def test_invisible_characters_are_shown_and_kept(browser, node):
+    open_keys(browser, node)
+    for number, (value, shown) in enumerate(
+        (
+            ("ok\u202e\u200b\t\\x41 é\r\n", "ok\\xe2\\x80\\xae\\xe2\\x80\\x8b\t\\x5cx41 é\n"),
+            ("mixed\r\nends\n", "mixed\\x0d\nends\n"),
+            ("plain\t\\x41 é\r\n", "plain\t\\x41 é\n"),
+        )
+    ):
+        key = f"invisible/{number}"
+        assert node.put(key, value.encode()).status == 201
+        read_key(browser, key, f"{len(value.encode())} bytes")
+        assert browser.value("textarea") == shown
+        assert ("invisible characters" in browser.text("#result")) == ("plain" not in value)
+        browser.call(browser.element("textarea") + "/value", {"text": "!"})
+        browser.click("#write")
+        browser.wait("#result", "Replaced.")
+        assert node.get(key).body == f"{value}!".encode()
+        if number == 0:
+            browser.inspect("invisible")
+
+
+def test_only_an_edit_is_a_draft_and_a_deletion_warns_of_it(browser, node):
+    assert node.put("clicked", "granite").status == 201
+    open_keys(browser, node)
+    read_key(browser, "clicked", "7 bytes")
+    browser.click("textarea")
+    assert node.put("clicked", "slate").status == 200
+    wait_value(browser, "slate")
+    assert browser.has_focus("textarea") and not browser.texts("#conflict")
+
+    browser.click("#delete")
+    assert browser.wait("#question") == ["Delete clicked?"]
+    browser.click("#dialog button[value='']")
+    browser.type("textarea", "unsaved")
+    browser.click("#delete")
+    browser.wait("#question", "Your unsaved changes in the editor will be discarded.")
+    browser.click("#yes")
+    browser.wait("#result", "Deleted.")
+    assert browser.has_focus("#editor"), "the disabled button has passed on the focus"
+
+
+def test_the_focus_passes_from_a_deleted_row_to_its_neighbor(browser, node):
+    for name in "abc":
+        assert node.put(f"rows/{name}", name).status == 201
+    open_keys(browser, node, "?prefix=rows/")
+    browser.wait_count("#key-list li", 3)
+    browser.run("document.querySelector('#key-list li:nth-child(2) button').focus()")
+    for name, focused in (("b", ["c"]), ("c", ["a"]), ("a", [])):
+        assert node.request("DELETE", f"/v1/kv/rows/{name}").status == 200
+        browser.wait_until(
+            "#key-list .bytes", lambda names, gone=name: gone not in names, "the deletion"
+        )
+        assert browser.texts("#key-list :focus .bytes") == focused
+    assert browser.has_focus("#key-list")
+
+
+def test_a_token_is_offered_only_what_it_may_do(browser, new_cluster):
+    node = new_cluster(1, NODE_OPTIONS, secured=True).nodes[0]
+    keep_versions(node, "prices/", 5)
+    for key, value in (("prices/stone", "7"), ("prices/stone", "8"), ("motd", "hello")):
+        node.put(key, value)
+    token = add_token(node, "clerk", read=["prices/", "shop/old/"], write=["shop/"])
+    permission = {"permType": "READ", "key": base64.b64encode(b"motd").decode()}
+    for call, body in (
+        ("role/add", {"name": "greeter"}),
+        ("role/grant", {"name": "greeter", "perm": permission}),
+        ("user/grant", {"user": "clerk", "role": "greeter"}),
+    ):
+        expect(node.request("POST", f"/v3/auth/{call}", json.dumps(body)), 200)
+    browser.visit(f"https://{node.address}/ui/#faults")
+    enter_token(browser, token)
+    browser.wait("#no-view", "Only a token with the right admin")
+    assert not browser.texts("#end-faults")
+
+    browser.show("keys")
+    assert browser.wait_count("#readable button", 3) == ["motd", "prices/", "shop/"]
+    browser.inspect("readable", ["401", "403"])
+    browser.click("#readable :nth-child(1)")
+    wait_value(browser, "hello")
+    browser.wait("#versions-note", "This name has no versions.")
+    browser.click("#readable :nth-child(2)")
+    browser.press("#key-list .key")
+    browser.wait_count("#version-list li", 2)
+    actions = "#editor button:enabled, #version-list button"
+    assert browser.texts(actions) == ["Download", "Copy read as curl"]
+    assert "may not write" in browser.text("#result") and browser.texts("textarea:read-only")
+    for key in ("shop/stone", ".trilith/hosts/shop/web1"):
+        browser.type("[name=key]", key)
+        browser.press("#write")
+        browser.wait("#result", "Created.")
+
+    expect(node.request("PUT", "/v1/tokens/clerk/rights", '{"read":["shop/"]}'), 200)
+    browser.run("const now = performance.now(); performance.now = () => now + 60000")
+    browser.wait_count("#new-key, #write:enabled, #delete:enabled", 0)
 
 
 def test_a_binary_value_is_downloaded(browser, node, tmp_path):

@@ -7,6 +7,7 @@ import signal
 
 import pytest
 
+from lib.browser import DESKTOP
 from lib.cluster import run_trilith, wait_for
 from lib.dashboard import NO_CONNECTION, NODE_OPTIONS, RECORD_SUMMARIES
 
@@ -31,6 +32,9 @@ FAIL = """
 const [text] = arguments, send = window.fetch;
 window.fetch = (url, options) =>
     url.includes(text) ? Promise.reject(new TypeError()) : send(url, options);
+"""
+HAS_LOADED_HISTORY = """
+return performance.getEntriesByType("resource").some(({name}) => name.includes("overview/history"));
 """
 
 
@@ -81,16 +85,21 @@ def test_a_blocked_move_is_unfinished_and_names_the_node(browser, new_cluster):
     assert "a move waits" in browser.text("#shard-list")
     assert "moving" not in browser.text("#summary, #shard-list")
     browser.inspect("blocked-move")
+    progress = browser.value("#moves-bar")
+    browser.call("/refresh")
+    browser.wait("#moves-left", f"cannot move to {victim.address}")
+    assert browser.value("#moves-bar") == progress > 0
+    assert browser.text("#moves-done") == f"{round(72 * progress)} of 72 replicas are in place."
     victim.start()
     browser.wait_healthy()
     assert not browser.text("#moves")
 
 
 def elected(cluster, tablet):
-    """Returns the leaders of a tablet in the order of their terms, from the nodes' logs."""
+    """Returns the leaders of a tablet with their terms in order, from the nodes' logs."""
     pattern = rf"event=leader node=(\S+) group={tablet} leader=\1 term=(\d+)"
     found = {match for node in cluster.nodes for match in re.findall(pattern, node.log_text())}
-    return [address for address, _ in sorted(found, key=lambda match: int(match[1]))]
+    return sorted(found, key=lambda match: int(match[1]))
 
 
 @pytest.mark.tier(3)
@@ -103,7 +112,9 @@ def test_a_tablet_lists_its_own_elections(browser, new_cluster):
     def check(group):
         def has_own_elections(items):
             """The view has only the newest six events, among which may be snapshots."""
-            shown = re.findall(r"info(\S+) was elected", "\n".join(items))
+            name = f"tablet {group}" if group else "the membership group"
+            pattern = rf"info(\S+) was elected leader of {name} in term (\d+)\.$"
+            shown = re.findall(pattern, "\n".join(items), re.MULTILINE)
             wanted = elected(cluster, group)[::-1]
             return shown == (wanted[: len(shown)] if len(items) == 6 else wanted)
 
@@ -117,6 +128,9 @@ def test_a_tablet_lists_its_own_elections(browser, new_cluster):
 
     for group in range(25):
         check(group)
+    browser.inspect("tablet-elections")
+    browser.show("events")
+    assert "Terms" not in browser.wait("#event-list", "tablets.")[0]
 
 
 # ---- failures and restarts ----
@@ -171,6 +185,18 @@ def test_the_figures_are_old_while_the_node_is_down(browser, new_cluster):
     browser.wait("#self", others[1].address)
     browser.wait_summary("warn", f"1 of 3 nodes is unreachable: {own.address}.")
     assert browser.text("#raft-state") and not browser.text("#old, #others")
+
+
+@pytest.mark.tier(3)
+def test_the_shards_are_old_while_the_node_is_down(browser, new_cluster):
+    own = new_cluster(3, ["--shards", "1"]).nodes[0]
+    open_healthy(browser, own, "shards")
+    browser.wait("#shard-list .good", "can lose 1 node")
+    own.kill()
+    browser.wait("#shard-list", "was: can lose 1 node", "was: 24 tablets")
+    assert not browser.texts("#shard-list .good")
+    assert [text[:3] for text in browser.texts("#map-time, #cross-tablet")] == ["At "] * 2
+    browser.inspect("old-shards", [NO_CONNECTION])
 
 
 def test_a_page_that_was_hidden_does_not_show_its_last_state_as_the_present(browser, new_cluster):
@@ -311,6 +337,51 @@ def test_a_fault_is_restored_before_any_report_has_shown_it(browser, new_cluster
     other.kill()
     browser.press("#end-faults")
     browser.wait("#fault-result", "2 of 3 nodes", f"Those of {other.address} may still be on.")
+
+
+@pytest.mark.tier(3)
+def test_all_faults_of_six_nodes_are_in_sight_in_a_narrow_window(browser, new_cluster):
+    open_healthy(browser, new_cluster(6, NODE_OPTIONS).nodes[0], "faults")
+    browser.wait_count("#links button:enabled", 6 * 5 + 6 * 5)
+    for width in (360, 800, 1100):
+        browser.resize(width, 740)
+        browser.save(f"faults-{width}")
+        hidden = browser.run(
+            """
+            const {right} = document.getElementById("links").parentElement.getBoundingClientRect();
+            return [...document.querySelectorAll("#links button")].filter(button => {
+                const box = button.getBoundingClientRect();
+                return box.right > right + 1 || box.width < 24;
+            }).map(button => button.value);
+            """
+        )
+        browser.resize(*DESKTOP)
+        assert hidden == [], width
+
+
+# ---- places ----
+
+
+def test_the_url_names_the_group_and_a_missing_place_is_explained(browser, new_cluster):
+    node = new_cluster(1).nodes[0]
+    open_healthy(browser, node, "raft")
+    browser.click("#group [value='0']")
+    browser.wait("#entries", "genesis")
+    browser.call("/back")
+    wait_for(lambda: browser.value("#group") == "1", 20, "the previous group")
+
+    for view, selector, note in (
+        ("raft/99", "#raft-state", "The cluster has no such group."),
+        ("raft/1000", "#raft-state", "The cluster has no such group."),
+        ("shards", "#no-view", "This cluster has no shards."),
+        ("faults", "#no-view", "No node runs with --enable-fault-injection."),
+    ):
+        open_healthy(browser, node, view)
+        browser.wait(selector, note)
+        assert not browser.texts("#shard-list, #map, #links, #logs")
+        wait_for(lambda: browser.run(HAS_LOADED_HISTORY), 20, "the history")
+        assert browser.console_errors() == []
+    browser.inspect("no-view")
 
 
 # ---- parts of views that are loaded separately ----

@@ -3,6 +3,7 @@ one back only as the user has agreed."""
 
 import http.server
 import json
+import re
 from urllib.parse import quote
 
 import pytest
@@ -95,10 +96,8 @@ def test_a_reader_sees_who_changed_what(browser, new_cluster):
     browser.wait("#diff", "9 unchanged lines")
     assert changed_lines(browser) == [["WORKERS=8"], [MARKUP + r"\x0d"]]
     assert not browser.texts("main img, #version-list .author b")
-    put_back(browser, 2)
-    browser.click("#yes")
-    browser.wait("#result", "may not write")
-    browser.inspect("versions", ["401", "403"])
+    assert not browser.texts("#version-list button")
+    browser.inspect("versions", ["401"])
 
 
 def test_a_version_is_put_back_only_over_the_seen_revision(browser, node):
@@ -214,18 +213,144 @@ def test_each_kind_of_value_is_compared_or_explained(browser, node):
     assert not browser.texts("#diff, #version-list button")
 
 
-def test_a_key_without_versions_says_how_to_get_them(browser, node):
+def test_a_key_without_versions_gets_advice_only_without_a_rule(browser, node):
     write(node, "cfg/longer", "granite")
     write(node, "plain", "granite")
     open_key(browser, node, "cfg/longer", 1)
     assert not browser.texts("#comparison")
-    for key, result in (("cfg/long", "does not exist"), ("plain", "7 bytes")):
-        read_key(browser, key, result)
-        browser.wait("#versions-note", "trilith versions keep")
-        assert not browser.texts("#versions")
+    read_key(browser, "cfg/long", "does not exist")
+    assert browser.wait("#versions-note", "versions") == ["This name has no versions."]
+    read_key(browser, "plain", "7 bytes")
+    browser.wait("#versions-note", "trilith versions keep")
+    assert not browser.texts("#versions")
     browser.inspect("no-versions", ["kv/cfg/long"])
     browser.click("#new-key")
     browser.wait_until("#versions-note", lambda texts: not any(texts), "no note")
+
+
+def delete(node, key):
+    assert node.request("DELETE", f"/v1/kv/{key}").status == 200
+
+
+def test_a_deleted_key_is_found_in_its_folder_and_put_back(browser, node):
+    write(node, "cfg/db/primary.env", "PORT=5432")
+    browser.visit(f"http://{node.address}/ui/#keys?prefix=cfg/")
+    browser.wait("#key-list .folder", "db/")
+    delete(node, "cfg/db/primary.env")
+    browser.wait("#key-list .folder.deleted", "db/", "only deleted keys")
+    browser.click("#key-list .folder.deleted")
+    browser.press("#key-list .key.deleted")
+    browser.wait_count(ROWS, 2)
+    browser.inspect("deleted-key", ["404"])
+    put_back(browser, 2, "creates the key again")
+    browser.click("#yes")
+    browser.wait("#key-list .key:not(.deleted)", "primary.env", "revision")
+    assert node.get("cfg/db/primary.env").body == b"PORT=5432"
+
+
+def test_deleted_keys_are_paged_with_the_others_and_subfolders_are_skipped(browser, node):
+    names = [f"{number:02}" for number in range(60)]
+    deleted = names[1:20:2] + names[22:]
+    for name in [*names, *(f"05x/{number}" for number in range(80))]:
+        write(node, f"cfg/paged/{name}", "granite")
+    for name in [*deleted, "05x/0"]:
+        delete(node, f"cfg/paged/{name}")
+    browser.visit(f"http://{node.address}/ui/#keys?prefix=cfg/paged/")
+    rows = sorted([*names, "05x/"])
+    for first in range(0, len(rows), 25):
+        if first > 0:
+            browser.press("#next")
+        page = rows[first : first + 25]
+        browser.wait_until("#key-list .bytes", page.__eq__, f"the rows {page}")
+        assert browser.texts("#key-list .deleted .bytes") == [n for n in page if n in deleted]
+    urls = browser.run("return performance.getEntriesByType('resource').map(each => each.name)")
+    assert len({url for url in urls if re.search("versions.*after=[^&]*05x", url)}) == 1
+
+
+def test_lines_that_differ_invisibly_look_different(browser, node):
+    old, new = ["a=1", "b=2", "\u00e9", "c=3 "], ["a=1 ", "b=2\t", "e\u0301", r"c=3\x20"]
+    write(node, "cfg/spaces", *("\n".join(lines).encode() for lines in (old, new)))
+    open_key(browser, node, "cfg/spaces", 2)
+    browser.wait("#diff-note", "4 lines removed")
+    assert changed_lines(browser) == [
+        ["a=1", "b=2", "\u00e9", r"c=3\x20"],
+        [r"a=1\x20", "b=2\t", r"e\xcc\x81", r"c=3\x5cx20"],
+    ]
+    assert browser.texts("#diff .added .tabs") == ["\t"]
+    browser.inspect("spaces")
+
+
+def test_the_version_that_is_aimed_at_stays_under_the_pointer(browser, new_cluster):
+    node = new_cluster(1, secured=True).nodes[0]
+    keep_versions(node, "cfg/", 10)
+    ann = bearer(add_token(node, "ann", write=["cfg/"]))
+    (aimed,) = write(node, "cfg/aim", "granite", headers=ann)
+    write(node, "cfg/aim", "slate")
+    browser.visit(f"https://{node.address}/ui/#keys?prefix=cfg/&key=cfg/aim")
+    enter_token(browser, node.cluster.keys.root)
+    browser.wait_count(ROWS, 2)
+    position = browser.point_at(f"{ROWS}:nth-child(2) button")
+    (newest,) = write(node, "cfg/aim", "flint")
+    browser.wait("#versions-note", "The versions have changed.")
+    browser.click_at(*position)
+    (question,) = browser.wait("#question")
+    assert re.search(rf"of revision {aimed} \(.*\d\d:\d\d:\d\d, by ann\) to cfg/aim", question)
+    assert re.search(rf"replaces revision {newest} \(.*\d\d:\d\d:\d\d, by root\)", question)
+    browser.inspect("question", ["401"])
+    browser.click("#yes")
+    browser.wait_count(ROWS, 4)
+    assert node.get("cfg/aim").body == b"granite"
+
+    browser.point_at(ROWS)
+    write(node, "cfg/aim", "chalk")
+    browser.wait("#versions-note", "The versions have changed.")
+    browser.point_at("textarea")
+    browser.wait_count(ROWS, 5)
+
+
+def test_a_time_of_the_same_day_in_an_earlier_year_has_its_date(browser, node):
+    write(node, "cfg/old", "granite")
+    open_key(browser, node, "cfg/old", 1)
+    # Four years later, even a leap day has the same date.
+    year = browser.run(
+        """
+        const year = new Date(document.querySelector("#version-list time").dateTime).getFullYear();
+        Date.now = () => new Date().setFullYear(year + 4);
+        return year;
+        """
+    )
+    browser.wait("#version-list time", f", {year}, ")
+    browser.show("raft")
+    browser.wait("#entries", f", {year}, ")
+
+
+@pytest.mark.tier(3)
+@pytest.mark.parametrize("options", [[], ["--shards", "1"]], ids=["one_group", "shards"])
+def test_versions_are_put_back_across_a_change_of_leader(browser, new_cluster, options):
+    cluster = new_cluster(3, options)
+    if options:
+        cluster.wait_preferred_leaders()
+    (shard,) = cluster.nodes[0].request("GET", "/v1/cluster").json()["shards"]
+    leader = next(node for node in cluster.nodes if node.address == shard["leaders"][0]["address"])
+    own = next(node for node in cluster.nodes if node is not leader)
+    keep_versions(own, "cfg/", 10)
+    names = [f"{number:02}" for number in range(20)]
+    for name in names:
+        write(own, f"cfg/{name}", "granite", "slate")
+        delete(own, f"cfg/{name}")
+    open_key(browser, own, "cfg/07", 3)
+    assert browser.wait_count("#key-list .deleted .bytes", len(names)) == names
+    put_back(browser, 3, "creates the key again")
+
+    leader.kill()
+    browser.wait("#summary", f"unreachable: {leader.address}")
+    wait_for(lambda: own.request("GET", "/v1/versions?prefix=cfg/").status == 200, 30, "leaders")
+    browser.click("#yes")
+    browser.wait("#result", "again")
+    browser.wait_count(ROWS, 4)
+    browser.wait("#diff .added", "granite")
+    browser.wait_count("#key-list .deleted", len(names) - 1)
+    assert own.get("cfg/07").body == b"granite"
 
 
 class Proxy(http.server.BaseHTTPRequestHandler):
