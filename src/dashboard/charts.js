@@ -3,9 +3,10 @@
  * A canvas is opaque to a screen reader, so the legends are elements, and have the newest values.
  */
 
+import {sleep} from "./api.js";
 import "./chart.min.js"; // It defines the global Chart.
 import {$, html, update} from "./dom.js";
-import {clock, count, latency, size} from "./format.js";
+import {clock, count, latency, moment, size} from "./format.js";
 import {beginningOf, sampleAt} from "./history.js";
 import {largest, median, sum} from "./model.js";
 
@@ -14,6 +15,7 @@ const LARGE_DELAY_MS = 4000; // The newest samples of a large cluster may be thi
 const COLORS_COUNT = 8; // style.css defines --color-0 to --color-7.
 const TICK_STEPS_MS = [15000, 30000, 60000, 120000, 300000];
 const TICK_PIXELS_MIN = 95;
+const DOT_RADIUS = 2;
 
 /* A series has a label, a color, and a function that makes a value of one second's samples. */
 function combined(label, color, field, combine) {
@@ -85,6 +87,25 @@ const electionMarks = {
     },
 };
 
+/* This plugin draws a value without neighbors as a dot, because it is part of no line. Giving each
+ * point its own radius instead would make Chart.js resolve all options for each of them, which
+ * takes most of the time of an update. */
+const loneValues = {
+    id: "loneValues",
+    afterDatasetDraw({ctx, data}, {index, meta: {data: points}}) {
+        const isGap = i => points[i]?.skip ?? true;
+        ctx.save();
+        ctx.fillStyle = data.datasets[index].borderColor;
+        points.forEach(({x, y}, i) => {
+            if (isGap(i) || !isGap(i - 1) || !isGap(i + 1)) return;
+            ctx.beginPath();
+            ctx.arc(x, y, DOT_RADIUS, 0, 2 * Math.PI);
+            ctx.fill();
+        });
+        ctx.restore();
+    },
+};
+
 /* Puts the ticks at round times. Chart.js would need a date library for that. */
 function placeTimeTicks(axis) {
     const fits = stepMs => (axis.chart.width * stepMs) / (axis.max - axis.min) >= TICK_PIXELS_MIN;
@@ -110,13 +131,13 @@ function createChart({title, format, top}) {
     const color = () => cssColor("muted");
     const chart = new Chart(canvas, {
         type: "line",
-        plugins: [electionMarks],
+        plugins: [electionMarks, loneValues],
         options: {
             animation: false,
             parsing: false,
             maintainAspectRatio: false,
             interaction: {mode: "index", intersect: false},
-            elements: {line: {borderWidth: 1.5, borderJoinStyle: "round"}},
+            elements: {line: {borderWidth: 1.5, borderJoinStyle: "round"}, point: {radius: 0}},
             scales: {
                 x: {
                     type: "linear",
@@ -139,7 +160,7 @@ function createChart({title, format, top}) {
                 elections: {},
                 tooltip: {
                     callbacks: {
-                        title: ([item]) => clock(item.parsed.x),
+                        title: ([item]) => moment(item.parsed.x),
                         label: item => `${item.dataset.label}: ${format(item.parsed.y)}`,
                     },
                 },
@@ -147,12 +168,6 @@ function createChart({title, format, top}) {
         },
     });
     return {chart, legend};
-}
-
-/* A value without neighbors is drawn as a dot, because it is part of no line. */
-function radiusOf(points) {
-    const isGap = i => (points[i]?.y ?? null) === null;
-    return points.map((_, i) => (!isGap(i) && isGap(i - 1) && isGap(i + 1) ? 1.5 : 0));
 }
 
 function drawChart({chart, legend}, {series, format, isBinary}, {cluster, seconds, electionTimes}) {
@@ -165,7 +180,6 @@ function drawChart({chart, legend}, {series, format, isBinary}, {cluster, second
         Object.assign(chart.data.datasets[i] ?? {}, {
             label,
             data,
-            pointRadius: radiusOf(data),
             borderColor: cssColor(`color-${color}`),
             backgroundColor: cssColor(`color-${color}`),
         }),
@@ -195,10 +209,11 @@ function drawChart({chart, legend}, {series, format, isBinary}, {cluster, second
 Chart.defaults.font.family = getComputedStyle(document.body).fontFamily;
 Chart.defaults.font.size = 11;
 
-let charts = null;
+const charts = [];
+let awaited = null; // The newest state that has not been drawn.
+let isDrawing = false;
 
-export function showCharts({cluster, elections}) {
-    charts ??= CHARTS.map(createChart);
+function dataOf({cluster, elections}) {
     const endMs = cluster.timeMs - (cluster.isLarge ? LARGE_DELAY_MS : 0);
     const beginMs = Math.min(beginningOf(cluster), endMs - SPAN_MS_MIN);
     const times = [];
@@ -210,10 +225,24 @@ export function showCharts({cluster, elections}) {
         timeMs,
         samples: cluster.nodes.map(node => sampleAt(node, timeMs)),
     }));
-    const data = {
-        cluster,
-        seconds,
-        electionTimes: elections.map(each => each.time_ms),
-    };
-    charts.forEach((chart, i) => drawChart(chart, CHARTS[i], data));
+    return {cluster, seconds, electionTimes: elections.map(each => each.time_ms)};
+}
+
+/* Each chart is drawn in a task of its own, so that the browser can handle input between them. */
+async function drawAwaited() {
+    while (awaited !== null) {
+        const data = dataOf(awaited);
+        awaited = null;
+        for (const [i, description] of CHARTS.entries()) {
+            await sleep(0);
+            drawChart((charts[i] ??= createChart(description)), description, data);
+        }
+    }
+}
+
+export function showCharts(state) {
+    awaited = state;
+    if (isDrawing) return;
+    isDrawing = true;
+    drawAwaited().finally(() => (isDrawing = false));
 }

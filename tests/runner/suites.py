@@ -486,6 +486,7 @@ ON_REQUEST = [
     Step("bench-configuration", install("time") + "bench/configuration.py"),
     Step("bench-counts", "bench/counts.py"),
     Step("bench-dashboard", pytest("overview", MEASURE)),
+    Step("bench-dashboard-tasks", pytest("dashboard_tasks", MEASURE)),
     Step("bench-import", "bench/import.py"),
     Step("bench-kubernetes", f"{KUBERNETES}bench/compare_kubernetes.py --bin {KUBERNETES_BIN}"),
     Step("bench-large-tables", "bench/large_tables.py"),
