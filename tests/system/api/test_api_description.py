@@ -562,7 +562,7 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/cluster", at=node) for node in (*cluster.nodes, isolated)
         ],
         "get /v1/status": [ask(200, "/v1/status", at=node) for node in (*cluster.nodes, secured)]
-        + [lambda: status_without_secret_file(isolated)],
+        + [lambda: status_without_secret_file(isolated), lambda: status_with_grants(secured)],
         "get /admin/status": [ask(200, "/admin/status", at=node) for node in cluster.nodes],
         "get /v1/log": [
             ask(200, "/v1/log"),
@@ -1679,6 +1679,13 @@ def isolate(cluster):
     for node in cluster.nodes:
         node.kill()
     return cluster.nodes[0].start(["--request-timeout", "200ms"])
+
+
+def status_with_grants(node):
+    created = node.request("POST", "/v1/tokens", json.dumps({"name": "reader", "read": ["shop/"]}))
+    reader = as_client(node, node.cluster.tls)
+    reader.cluster.headers["Authorization"] = f"Bearer {created.json()['token']}"
+    return ask(200, "/v1/status", at=reader)
 
 
 def status_without_secret_file(node):

@@ -311,7 +311,7 @@ Test(http_overview, an_event_names_all_its_groups)
     expect_event("\"kind\":\"started\",\"level\":\"info\",\"group\":null,\"groups\":[],");
     expect_event("\"group\":null,\"groups\":[0,1,3,5,7,9,11,13,15,17,19,21,23],"
                  "\"text\":\"" FAKE_ADDRESS " was elected leader of 12 tablets. "
-                 "Terms by group: 0=3, 1=3, 3=3, 5=3, ");
+                 "Terms by group: 0=4, 1=4, 3=4, 5=4, ");
 }
 
 Test(http_overview, an_election_is_not_dated_before_the_previous_one_of_its_group)
