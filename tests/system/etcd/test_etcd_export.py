@@ -236,7 +236,7 @@ def test_large_values_and_deep_trees_survive_changes(new_cluster):
     node, draw = cluster.leader(), random.Random(1)
     # A branch holds 123 leaves, and a leaf only one of these values.
     with Grpc(node) as old:
-        put_all(old, [b"page/%03d" % number for number in range(124)], bytes(3000))
+        put_all(old, [b"page/%03d" % number for number in range(124)], bytes(20000))
         export(cluster)
         assert branch_sizes(snapshot_of(cluster)) == [122, 2, 2], "bbolt needs two children"
 
