@@ -544,7 +544,7 @@ enum tl_err replay_apply_watched(struct replay *replay, const struct buf *entry,
                                  void (*on_event)(void *context, const struct event *event),
                                  void *context)
 {
-    /* The events of one entry are bounded by EVENT_REVISION_BYTES_MAX. */
+    /* The state machine limits the size of the events of one entry. */
     struct history_pool pool = {.base_bytes = SIZE_MAX, .block_bytes = HISTORY_BLOCK_BYTES};
     struct history *history = history_create(&pool, replay->state.group.revision);
     replay->state.history = history;

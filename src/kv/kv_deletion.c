@@ -7,22 +7,36 @@
 
 #include "trilith/base/alloc.h"
 
-static uint32_t keys_max_of(bool is_whole)
-{
-    return is_whole ? KV_WHOLE_KEYS_MAX : KV_DELETION_KEYS_MAX;
-}
+static const struct {
+    uint32_t keys_max;
+    size_t bytes_max;
+} limits[] = {
+    [DELETION_STEP] = {KV_DELETION_KEYS_MAX, KV_DELETION_BYTES_MAX},
+    [DELETION_WHOLE_OR_STEP] = {KV_WHOLE_KEYS_MAX, EVENT_REVISION_BYTES_MAX},
+    [DELETION_WHOLE] = {KV_WHOLE_KEYS_MAX, EVENT_REVISION_BYTES_MAX},
+    [DELETION_LARGE] = {KV_LARGE_KEYS_MAX, KV_LARGE_BYTES_MAX},
+};
 
-static struct kv_deletion *create(bool is_whole)
+static struct kv_deletion *create(enum deletion_extent extent)
 {
     struct kv_deletion *deletion =
-        xmalloc(sizeof *deletion + keys_max_of(is_whole) * sizeof deletion->rows[0]);
-    *deletion = (struct kv_deletion){.is_whole = is_whole};
+        xmalloc(sizeof *deletion + limits[extent].keys_max * sizeof deletion->rows[0]);
+    *deletion = (struct kv_deletion){.extent = extent};
     return deletion;
 }
 
 struct kv_deletion *kv_deletion_create(void)
 {
-    return create(false);
+    return create(DELETION_STEP);
+}
+
+/* Returns the size with which a row counts against the limit of the extent. */
+static size_t counted_bytes(enum deletion_extent extent, struct bytes key, const struct kv_row *old)
+{
+    if (extent == DELETION_STEP) return old->header.value_bytes + key_excess_bytes(key.count);
+    struct event event = {.key = key};
+    if (extent != DELETION_LARGE) event.previous = old->row;
+    return event_bytes(&event);
 }
 
 /* Counts a row against the limits of the deletion. Returns false if it exceeds one. No limit
@@ -30,16 +44,14 @@ struct kv_deletion *kv_deletion_create(void)
 static bool count_row(const struct kv_apply *apply, struct kv_deletion *deletion, struct bytes key,
                       const struct kv_row *old)
 {
-    size_t bytes = old->header.value_bytes + key_excess_bytes(key.count);
-    size_t bytes_max = KV_DELETION_BYTES_MAX;
-    if (deletion->is_whole) {
-        bytes = event_bytes(&(struct event){.key = key, .previous = old->row});
-        bytes_max = EVENT_REVISION_BYTES_MAX;
+    size_t bytes = deletion->bytes + counted_bytes(deletion->extent, key, old);
+    if (deletion->extent != DELETION_STEP)
         deletion->versioned_count += kv_rule_of(apply, key) != NULL;
-    }
-    if (deletion->bytes + bytes > bytes_max || deletion->versioned_count > KV_DELETION_KEYS_MAX)
-        return false;
-    deletion->bytes += bytes;
+    if (bytes > limits[deletion->extent].bytes_max) return false;
+    if (deletion->versioned_count > KV_DELETION_KEYS_MAX) return false;
+
+    deletion->bytes = bytes;
+    deletion->events_bytes += event_bytes(&(struct event){.key = key, .previous = old->row});
     return true;
 }
 
@@ -47,7 +59,7 @@ enum tl_err kv_deletion_add(struct kv_apply *apply, struct kv_deletion *deletion
                             bool is_expired, bool *out_is_added)
 {
     *out_is_added = false;
-    if (deletion->count == keys_max_of(deletion->is_whole)) return TL_OK;
+    if (deletion->count == limits[deletion->extent].keys_max) return TL_OK;
     struct kv_row old;
     enum tl_err err = kv_row_read(apply, key, &old);
     if (err != TL_OK) return err;
@@ -116,11 +128,13 @@ enum tl_err kv_deletion_execute_part(struct kv_apply *apply, const struct kv_del
     return err;
 }
 
-/* Replaces a step, which ends before *next, by the whole range if that fits into one revision. */
+/* Replaces a step, which ends before *next, by the whole range if that is within the limits of
+ * the extent. */
 static enum tl_err try_whole(struct kv_apply *apply, const struct kv_range *range,
-                             struct kv_deletion **deletion, struct bytes *next)
+                             enum deletion_extent extent, struct kv_deletion **deletion,
+                             struct bytes *next)
 {
-    struct kv_deletion *whole = create(true);
+    struct kv_deletion *whole = create(extent);
     struct bytes rest;
     enum tl_err err = kv_deletion_add_range(apply, whole, range, &rest);
     if (err != TL_OK || rest.count > 0) {
@@ -130,7 +144,7 @@ static enum tl_err try_whole(struct kv_apply *apply, const struct kv_range *rang
     free(*deletion);
     *deletion = whole;
     *next = rest;
-    apply->keeps_previous = true;
+    apply->keeps_previous = whole->events_bytes <= EVENT_REVISION_BYTES_MAX;
     return TL_OK;
 }
 
@@ -146,10 +160,11 @@ enum tl_err kv_delete_range(struct kv_apply *apply, const struct command *comman
     struct bytes next;
     enum tl_err err = kv_deletion_add_range(apply, deletion, &range, &next);
     if (err == TL_OK && next.count > 0 && command->extent != DELETION_STEP)
-        err = try_whole(apply, &range, &deletion, &next);
+        err = try_whole(apply, &range, command->extent, &deletion, &next);
 
     result->status = KV_TXN_TOO_LARGE;
-    if (err == TL_OK && (next.count == 0 || command->extent != DELETION_WHOLE)) {
+    bool may_step = command->extent == DELETION_STEP || command->extent == DELETION_WHOLE_OR_STEP;
+    if (err == TL_OK && (next.count == 0 || may_step)) {
         err = kv_deletion_execute(apply, deletion);
         apply->range_step = (struct kv_range_step){
             .is_executed = true, .is_last = next.count == 0, .end_hash = hash_checksum(range.end)};

@@ -254,12 +254,11 @@ enum tl_err kv_purge(struct kv_apply *apply, const struct command *command,
 
 /* The rows that an entry is going to delete. */
 struct kv_deletion {
-    bool is_whole; /* true if the limits are those of KV_WHOLE_KEYS_MAX */
+    enum deletion_extent extent; /* the extent whose limits apply */
     uint32_t count;
-    uint32_t versioned_count; /* if is_whole, the keys that a rule covers */
-    /* The total size of the events if is_whole. Otherwise that of the rows' values, and
-     * key_excess_bytes() of their keys. */
-    size_t bytes;
+    uint32_t versioned_count; /* the keys that a rule covers; 0 in a step */
+    size_t bytes;             /* the size that counts against the limit of the extent */
+    size_t events_bytes;      /* the total size of the events with all previous rows */
     struct kv_deleted {
         struct bytes key; /* borrowed until kv_table_end() */
         struct kv_row old;

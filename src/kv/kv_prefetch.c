@@ -144,6 +144,21 @@ static void add_visited(struct prefetch *prefetch, struct bytes start, struct by
     prefetch_add_range(prefetch, &range);
 }
 
+/* Adds the rows of a range that is deleted as a whole, and the values that its events may keep. */
+static void add_whole_range(struct prefetch *prefetch, const struct command *command)
+{
+    bool is_large = command->extent == DELETION_LARGE;
+    const struct prefetch_range range = {
+        .start = command->key,
+        .end = command->value,
+        .items_max = (is_large ? KV_LARGE_KEYS_MAX : KV_WHOLE_KEYS_MAX) + 1,
+        .bytes_max = EVENT_REVISION_BYTES_MAX,
+        .headers_bytes_max = is_large ? KV_LARGE_BYTES_MAX : 0,
+    };
+    prefetch_enlarge_unit(prefetch);
+    prefetch_add_rows(prefetch, range);
+}
+
 /* Returns which versions the command may read together with its keys. */
 static enum prefetch_versions versions_of(const struct version_rules *rules,
                                           const struct command *command)
@@ -194,11 +209,7 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
                     end.key.count > 0 ? versions_key_make(end, spaces[1]) : end.key,
                     SWEEP_ITEMS_MAX);
     } else if (command.extent != DELETION_STEP) {
-        prefetch_enlarge_unit(prefetch);
-        prefetch_add_rows(prefetch, (struct prefetch_range){.start = command.key,
-                                                            .end = command.value,
-                                                            .items_max = KV_WHOLE_KEYS_MAX + 1,
-                                                            .bytes_max = EVENT_REVISION_BYTES_MAX});
+        add_whole_range(prefetch, &command);
     } else if (command.type == COMMAND_TICK) {
         add_numbered(prefetch, ENV_KEY_DEADLINE, state->first_deadline_us,
                      TL_MAX(state->group.lease_time_us, command.stamp_us) + 1);

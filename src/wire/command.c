@@ -161,10 +161,18 @@ static bool enums_are_valid(const struct command *command)
     return command->type != COMMAND_COMPACT;
 }
 
+/* Returns the first format version that has the extent. */
+static uint32_t first_format_of(enum deletion_extent extent)
+{
+    if (extent == DELETION_STEP) return FORMATS_NONE;
+    return extent == DELETION_LARGE ? FORMATS_LARGE_DELETIONS : FORMATS_AUTHORS;
+}
+
 static bool format_is_valid(const struct command *command)
 {
-    bool has_extent = command->format != 0 && command->type == COMMAND_DELETE_RANGE;
-    if (command->extent > (has_extent ? DELETION_WHOLE : DELETION_STEP)) return false;
+    bool has_extent = command->type == COMMAND_DELETE_RANGE;
+    if (command->extent > (has_extent ? DELETION_LARGE : DELETION_STEP)) return false;
+    if (command->format < first_format_of(command->extent)) return false;
     if (command->is_tentative && command->format < FORMATS_READ_ONLY) return false;
     if (command->format == 0) return command->author.count == 0 && command->clock_us == 0;
     return command->format >= FORMATS_AUTHORS && command->format <= FORMATS_NEWEST &&
@@ -491,7 +499,7 @@ bool command_is_enabled(const struct command *command, uint64_t formats)
     if (formats == FORMATS_NONE) formats = FORMATS_OLDEST;
 
     uint32_t first_format = TL_MAX(command_row(command->type)->first_format, command->format);
-    if (command->extent != DELETION_STEP) first_format = TL_MAX(first_format, FORMATS_AUTHORS);
+    first_format = TL_MAX(first_format, first_format_of(command->extent));
     struct txn *txn = txn_of_command(command);
     if (txn != NULL) first_format = TL_MAX(first_format, txn_traits(txn).first_format);
     txn_destroy(txn);

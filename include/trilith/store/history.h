@@ -65,6 +65,9 @@ void history_destroy(struct history *history); /* accepts NULL */
 
 /* Returns the lowest revision from which the history is complete. */
 uint64_t history_first(const struct history *history);
+/* Returns the lowest revision from which the history can be copied to a peer or to the table. That
+ * is history_first(), unless the history has an oversized revision (event.h). */
+uint64_t history_first_shared(const struct history *history);
 /* Returns how far back in time the history is at least complete. */
 uint64_t history_age_ms(const struct history *history);
 /* Returns about how many bytes of events in the pool are newer than the first event above `after`,
@@ -90,8 +93,8 @@ bool history_hides_previous(const struct history *history, struct bytes key, uin
 /* Returns whether there are revisions below the history, and the pool has not dropped them. */
 bool history_wants_older(const struct history *history);
 /* Copies about bytes_max of the events that end with the revision piece->last, but always whole
- * revisions. That revision must be applied, and at least history_first(). Sets the piece's other
- * fields, and returns the buffer of its events, which the caller releases. */
+ * revisions. That revision must be applied, and at least history_first_shared(). Sets the piece's
+ * other fields, and returns the buffer of its events, which the caller releases. */
 struct buf *history_get_piece(struct history *history, size_t bytes_max,
                               struct history_piece *piece);
 /* Prepends a copy of the piece, which must end at history_first() - 1. history_wants_older() must
@@ -114,8 +117,8 @@ struct history_delta {
     } slices[];
 };
 /* Returns the newest events of the revisions in (after, last]: about bytes_max of them, but always
- * a whole revision. The history must have no event above `last`. The caller sets `kind` and
- * kept_bytes_max. */
+ * a whole revision, and none below history_first_shared(). The history must have no event above
+ * `last`. The caller sets `kind` and kept_bytes_max. */
 struct history_delta *history_delta_create(struct history *history, uint64_t after, uint64_t last,
                                            size_t bytes_max);
 void history_delta_destroy(struct history_delta *delta); /* accepts NULL */
@@ -164,7 +167,8 @@ void history_count_scan_steps(struct history *history, uint64_t steps_count);
  *
  * Returns TL_ERR_COMPACTED if the history lacks revision after + 1 or a requested part of it, such
  * as a dropped previous row, a row that fails its checksum, or a value that Compact or a purge has
- * hidden. */
+ * hidden. Returns the same if the selected events of that revision exceed
+ * EVENT_REVISION_BYTES_MAX. */
 enum tl_err history_read(struct history *history, const struct event_filter *filter, uint64_t after,
                          uint64_t last, struct buf *out_events, uint64_t *out_position,
                          uint32_t *out_visited_count);

@@ -33,6 +33,9 @@ struct prefetch_range {
     size_t bytes_max;       /* limit of the keys and values, counted as in struct scan_page */
     bool has_no_values;     /* true if only the headers of rows are read and no value is counted */
     size_t value_bytes_max; /* larger values are counted, but not read; 0: no limit */
+    /* If not 0, the bytes_max of a second walk, which begins where bytes_max has ended this one,
+     * and reads the rest of items_max without values. */
+    size_t headers_bytes_max;
     /* True to read the items that the walk's items refer to as well: the row or the lease of a
      * deadline, the rows of a lease, and the record of a queue item. The lease of a row is always
      * read. */
@@ -50,7 +53,7 @@ void prefetch_destroy(struct prefetch *prefetch); /* accepts NULL */
 uint32_t prefetch_begin_unit(struct prefetch *prefetch);
 uint32_t prefetch_units_count(const struct prefetch *prefetch);
 
-/* Raises the limits of the unit to what the deletion of a whole range reads. */
+/* Lifts the limits of the unit, so that only those of its ranges apply. */
 void prefetch_enlarge_unit(struct prefetch *prefetch);
 
 /* Which lasting versions a unit reads together with each row or index. */

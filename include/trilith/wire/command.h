@@ -39,6 +39,7 @@ enum deletion_extent {
     DELETION_STEP = 0,          /* the first keys of the range; the only extent without a format */
     DELETION_WHOLE_OR_STEP = 1, /* the whole range if that fits into one revision, or else a step */
     DELETION_WHOLE = 2,         /* the whole range, or nothing and the status KV_TXN_TOO_LARGE */
+    DELETION_LARGE = 3, /* like DELETION_WHOLE, but the events need not fit into one message */
 };
 
 struct command {

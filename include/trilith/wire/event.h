@@ -14,10 +14,11 @@
 
 #define EVENT_HEAD_BYTES 20u
 /* Limit of the total size of previous rows in one revision. Further events of the revision omit the
- * previous row. The deletion of a whole range has only the next limit, and omits none. */
+ * previous row. The deletion of a whole range omits none if its events fit into the next limit. */
 #define EVENT_PREVIOUS_BYTES_MAX (8u * 1024u * 1024u)
 /* Limit of the total size of the events of one revision. The last term is for everything in the
- * events of a transaction's writes except their values and previous rows. */
+ * events of a transaction's writes except their values and previous rows. Only a DELETION_LARGE can
+ * exceed the limit. Such an *oversized* revision is neither stored in a table nor sent as a whole. */
 #define EVENT_REVISION_BYTES_MAX (TXN_EFFECT_BYTES_MAX + EVENT_PREVIOUS_BYTES_MAX + 1024u * 1024u)
 
 struct event {

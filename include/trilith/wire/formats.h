@@ -27,6 +27,7 @@
 #define FORMATS_PURGES 10u    /* the first version in which a purge hides values of the history */
 #define FORMATS_LOG_AGES 10u  /* the first version that forgets a deleted key by log time too */
 #define FORMATS_READ_ONLY 10u /* the first version in which a group can be read-only */
+#define FORMATS_LARGE_DELETIONS 10u /* the first version with DELETION_LARGE */
 
 /* The version that a peer must know, because an upgrade must not skip a version. */
 #define FORMATS_PREVIOUS (FORMATS_NEWEST - 1u)

@@ -60,9 +60,14 @@ struct etcd_error {
     X(ETCD_TOO_MANY_OPS, GRPC_INVALID_ARGUMENT, "etcdserver: too many operations in txn request")  \
     X(ETCD_TOO_LARGE, GRPC_INVALID_ARGUMENT, "etcdserver: request is too large")                   \
     X(ETCD_NOT_ATOMIC, GRPC_INVALID_ARGUMENT,                                                      \
-      "an atomic DeleteRange has at most 30000 keys, 13 MiB of keys and values, and 1024 keys "    \
-      "with lasting versions; nothing was deleted. `trilith delete` deletes more in steps, and "   \
-      "so does DeleteRange on a node with --allow-stepwise-deletes")                               \
+      "an atomic DeleteRange has at most 100000 keys, 32 MiB of keys, and 1024 keys with "         \
+      "lasting versions; nothing was deleted. `trilith delete` deletes more in steps, and so "     \
+      "does DeleteRange on a node with --allow-stepwise-deletes")                                  \
+    X(ETCD_NOT_WHOLE, GRPC_INVALID_ARGUMENT,                                                       \
+      "with prev_kv, or until the cluster's upgrade is finished, an atomic DeleteRange has at "    \
+      "most 30000 keys, 13 MiB of keys and values, and 1024 keys with lasting versions; nothing "  \
+      "was deleted. `trilith delete` deletes more in steps, and so does DeleteRange on a node "    \
+      "with --allow-stepwise-deletes")                                                             \
     X(ETCD_SORT_OPTION, GRPC_INVALID_ARGUMENT, "etcdserver: invalid sort option")                  \
     X(ETCD_AUTH_FAILED, GRPC_INVALID_ARGUMENT,                                                     \
       "etcdserver: authentication failed, invalid user ID or password")                            \

@@ -151,7 +151,7 @@ void serve_put(struct etcd_call *call)
 struct deletion {
     Etcd__DeleteResponse response;
     struct key_range rest;
-    enum deletion_extent extent; /* that of the next step */
+    enum deletion_extent extent; /* that of the step in progress, or else of the next step */
     bool is_last;
     struct key_copy next[2]; /* alternating buffers for a step's start and end keys */
     uint32_t steps_count;
@@ -171,7 +171,6 @@ static void start_step(struct etcd_call *call, uint64_t revision)
                               .extent = deletion->extent,
                               .key = deletion->rest.start,
                               .value = deletion->rest.end};
-    deletion->extent = DELETION_STEP;
     call->exchange->deadline_ns = 0;
     call_write(call, &command, on_step);
 }
@@ -182,9 +181,10 @@ static void on_step(struct etcd_call *call, const struct kv_result *result)
     struct deletion *deletion = call->state;
     if (result->status == KV_TXN_TOO_LARGE) {
         call->has_written = false;
-        call_fail(call, ETCD_NOT_ATOMIC);
+        call_fail(call, deletion->extent == DELETION_LARGE ? ETCD_NOT_ATOMIC : ETCD_NOT_WHOLE);
         return;
     }
+    deletion->extent = DELETION_STEP;
     struct key_range deleted = deletion->rest;
     deletion->response.header = call_header(call, result->group_revision);
     deletion->response.deleted += (int64_t)result->deleted_count;
@@ -208,13 +208,21 @@ static void on_step(struct etcd_call *call, const struct kv_result *result)
     reads_run_after(call, result, result->group_revision - 1, start_step);
 }
 
+static enum deletion_extent choose_extent(const struct etcd_call *call)
+{
+    const Etcd__DeleteRequest *request = call->request;
+    const struct http_server *server = call->exchange->server;
+    if (!http_has_format_9(server)) return DELETION_STEP;
+    if (server->options.allows_stepwise_deletes) return DELETION_WHOLE_OR_STEP;
+
+    /* A large deletion may drop previous rows, from which the response would be made. */
+    return request->prev_kv ? DELETION_WHOLE : http_atomic_extent(server);
+}
+
 static void start_deletion(struct etcd_call *call)
 {
     struct deletion *deletion = call->state;
-    const struct http_server *server = call->exchange->server;
-    if (http_has_format_9(server))
-        deletion->extent =
-            server->options.allows_stepwise_deletes ? DELETION_WHOLE_OR_STEP : DELETION_WHOLE;
+    deletion->extent = choose_extent(call);
     start_step(call, 0);
 }
 

@@ -272,7 +272,7 @@ static void on_end(struct node_watch *node_watch, enum tl_err err)
         return;
     }
     const struct history *history = node_history(node_of(watch->watches), NODE_DATA_GROUP);
-    uint64_t first = history != NULL ? history_first(history) : 0;
+    uint64_t first = history != NULL ? history_first_shared(history) : 0;
     cancel_compacted(watch, TL_MAX(first, TL_MAX(watch->told, (uint64_t)watch->start) + 1));
 }
 

@@ -620,6 +620,8 @@ uint32_t http_data_groups_count(struct http_server *server);
 /* Returns whether the cluster has FORMATS_AUTHORS. Until then it has no lasting versions, and a
  * member may not know the fetches that read them. */
 bool http_has_format_9(const struct http_server *server);
+/* Returns the extent with which the cluster deletes the largest ranges atomically. */
+enum deletion_extent http_atomic_extent(const struct http_server *server);
 /* Makes the loop turn again at once, even if no input arrives. */
 void http_server_stay_awake(struct http_server *server);
 

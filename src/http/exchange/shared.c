@@ -67,6 +67,11 @@ bool http_has_format_9(const struct http_server *server)
     return node_formats(server->node) >= FORMATS_AUTHORS;
 }
 
+enum deletion_extent http_atomic_extent(const struct http_server *server)
+{
+    return node_formats(server->node) >= FORMATS_LARGE_DELETIONS ? DELETION_LARGE : DELETION_WHOLE;
+}
+
 static void on_busy(uv_idle_t *handle)
 {
     (void)handle; /* an active idle handle is enough to keep the loop from sleeping */

@@ -133,7 +133,7 @@ void delete_range_serve(struct exchange *exchange)
     *deletion = (struct range_deletion){.idempotency_key = exchange->options.idempotency_key,
                                         .group = NODE_DATA_GROUP};
     if (is_atomic) {
-        deletion->extent = DELETION_WHOLE;
+        deletion->extent = http_atomic_extent(exchange->server);
     } else if (!http_is_sharded(exchange->server) && http_has_format_9(exchange->server)) {
         deletion->extent = DELETION_WHOLE_OR_STEP;
     }

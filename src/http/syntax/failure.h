@@ -173,8 +173,9 @@ struct failure {
       "the request needs either a prefix, start or end, none of which may be empty, or all=1 to "  \
       "delete all keys")                                                                           \
     X(REFUSAL_NOT_ATOMIC, 413, "too_large",                                                        \
-      "an atomic deletion has at most 30000 keys, 13 MiB of keys and values, and 1024 keys with "  \
-      "lasting versions; nothing was deleted")                                                     \
+      "an atomic deletion has at most 100000 keys, 32 MiB of keys, and 1024 keys with lasting "    \
+      "versions, and less until the cluster's upgrade is finished; nothing was deleted. Without "  \
+      "atomic=1, the deletion takes steps")                                                        \
     X(REFUSAL_RULE_BODY, 400, "bad_request",                                                       \
       "this request takes no body; prefix, count and deleted_for belong in the query")             \
     X(REFUSAL_RULE_OVERLAP, 409, "rule_conflict",                                                  \

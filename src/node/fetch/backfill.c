@@ -41,7 +41,8 @@ enum tl_err node_on_backfill(struct node *node, raft_id peer, struct bytes paylo
 
     struct history *history = node_history(node, backfill.group);
     struct buf *events = NULL;
-    if (history != NULL && !node->digests.is_diverged && piece->last >= history_first(history) &&
+    if (history != NULL && !node->digests.is_diverged &&
+        piece->last >= history_first_shared(history) &&
         piece->last <= node_find_group(node, backfill.group)->state.group.revision) {
         events = history_get_piece(history, (size_t)node_limit(node, PIECE_BYTES), piece);
     }

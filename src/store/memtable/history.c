@@ -4,6 +4,7 @@
  *   1. the blocks of a history, in their order, have all events from revision `first` on.
  *   2. no block is empty, and the times and offsets of a history's blocks do not decrease.
  *   3. the index has exactly the events in the first indexed_bytes of each block.
+ *   4. no revision above `oversized` has more than EVENT_REVISION_BYTES_MAX of events.
  */
 
 #include "trilith/store/history.h"
@@ -29,8 +30,10 @@ struct history {
     struct history_pool *pool;
     struct history *next; /* the next history of the pool */
     uint64_t first;
-    int64_t first_ms; /* the pool's time since which the history is complete */
-    bool is_trimmed;  /* true if the pool has dropped the events below `first` */
+    int64_t first_ms;      /* the pool's time since which the history is complete */
+    bool is_trimmed;       /* true if the pool has dropped the events below `first` */
+    uint64_t oversized;    /* see invariant 4 */
+    size_t revision_bytes; /* the size of the events of the newest revision so far */
     struct history_block **ring;
     uint32_t capacity; /* a power of two */
     uint32_t oldest;   /* position of the oldest block in `ring` */
@@ -344,6 +347,11 @@ uint64_t history_first(const struct history *history)
     return history->first;
 }
 
+uint64_t history_first_shared(const struct history *history)
+{
+    return TL_MAX(history->first, history->oversized + 1);
+}
+
 uint64_t history_age_ms(const struct history *history)
 {
     return (uint64_t)(history->pool->now_ms - history->first_ms);
@@ -354,6 +362,10 @@ void history_add(struct history *history, const struct event *event)
     struct history_block *block = history->count > 0 ? block_at(history, history->count - 1) : NULL;
     TL_ASSERT(block == NULL || event->revision >= block->last);
     size_t bytes = event_bytes(event);
+    if (block == NULL || event->revision > block->last) history->revision_bytes = 0;
+    history->revision_bytes += bytes;
+    if (history->revision_bytes > EVENT_REVISION_BYTES_MAX) history->oversized = event->revision;
+
     if (block == NULL || block->events->capacity - block->events->count < bytes) {
         block = add_block(history, bytes);
     }
@@ -377,12 +389,14 @@ void history_skip(struct history *history, uint64_t revision)
     history->first = revision + 1;
     history->first_ms = history->pool->now_ms;
     history->is_trimmed = false;
+    history->oversized = 0;
     history->next_offset = OFFSET_FIRST;
 }
 
 void history_rewind(struct history *history, uint64_t revision)
 {
     TL_ASSERT(revision >= history->first);
+    history->oversized = TL_MIN(history->oversized, revision); /* invariant 4 */
     forget_scans(history);
     struct history_cursor cursor = history_seek(history, revision);
     history->has_hint = false;
@@ -505,9 +519,10 @@ bool history_wants_older(const struct history *history)
 struct buf *history_get_piece(struct history *history, size_t bytes_max,
                               struct history_piece *piece)
 {
-    TL_ASSERT(piece->last >= history->first);
+    uint64_t first = history_first_shared(history);
+    TL_ASSERT(piece->last >= first);
     uint32_t end = TL_MIN(find_block(history, piece->last) + 1, history->count);
-    uint64_t after = find_older(history, history->first - 1, piece->last, end, bytes_max);
+    uint64_t after = find_older(history, first - 1, piece->last, end, bytes_max);
     struct history_cursor cursor = history_seek(history, after);
 
     size_t bytes = 0;
@@ -586,8 +601,8 @@ struct history_delta *history_delta_create(struct history *history, uint64_t aft
                                            size_t bytes_max)
 {
     TL_ASSERT(after < last);
-    uint64_t skipped =
-        find_older(history, TL_MAX(after, history->first - 1), last, history->count, bytes_max);
+    uint64_t first = TL_MAX(after + 1, history_first_shared(history));
+    uint64_t skipped = find_older(history, first - 1, last, history->count, bytes_max);
     struct history_cursor cursor = history_seek(history, skipped);
     uint32_t count = history->count - cursor.block;
     struct history_delta *delta = xmalloc(sizeof *delta + count * sizeof delta->slices[0]);
@@ -727,7 +742,8 @@ enum tl_err history_read(struct history *history, const struct event_filter *fil
         ++*out_visited_count;
         if (!event_filter_has_key(filter, event.key)) continue;
         enum tl_err err = check_purges(history, &cursor, filter, &event);
-        if (err != TL_OK || !select_parts(filter, &event)) {
+        if (err != TL_OK || !select_parts(filter, &event) ||
+            out_events->count - whole_bytes + event_bytes(&event) > EVENT_REVISION_BYTES_MAX) {
             out_events->count = whole_bytes;
             *out_position = revision - 1;
             if (err == TL_ERR_BUSY) *out_visited_count += HISTORY_READ_EVENTS;

@@ -18,7 +18,6 @@
 /* The limits of a unit, which are larger than what one step of a deletion reads. */
 #define UNIT_ITEMS_MAX 8192u
 #define UNIT_BYTES_MAX (5u * 1024u * 1024u)
-#define LARGE_UNIT_FACTOR 5u /* these many times more cover the deletion of a whole range */
 #define DEFER_AFTER_BYTES (8u * 1024u * 1024u)
 /* The limits of the deleted items in a walk: within its range, and directly after it. A tick skips
  * the latter to find the next deadline. */
@@ -219,8 +218,8 @@ struct walk {
 
 static bool is_unit_full(const struct unit *unit)
 {
-    size_t factor = unit->is_large ? LARGE_UNIT_FACTOR : 1;
-    return unit->items_count >= factor * UNIT_ITEMS_MAX || unit->bytes >= factor * UNIT_BYTES_MAX;
+    if (unit->is_large) return false;
+    return unit->items_count >= UNIT_ITEMS_MAX || unit->bytes >= UNIT_BYTES_MAX;
 }
 
 /* Returns the size above which a task reads only the first page of a value. */
@@ -306,6 +305,19 @@ static void account_item(struct prefetch *prefetch, const struct row_header *hea
     prefetch_add_key(prefetch, lease_key_make(header->expiry.lease, bytes_make(NULL, 0), buffer));
 }
 
+/* Adds a task for the headers of the rows that a walk has not reached, from env_key on. */
+static void add_headers(const struct walk *walk, struct bytes env_key)
+{
+    const struct prefetch_range *range = &walk->range;
+    const struct prefetch_range rest = {.start = env_key,
+                                        .end = range->end,
+                                        .is_reverse = range->is_reverse,
+                                        .items_max = range->items_max - walk->items_count,
+                                        .bytes_max = range->headers_bytes_max,
+                                        .has_no_values = true};
+    if (rest.items_max > 0 && rest.bytes_max > 0) prefetch_add_range(walk->prefetch, &rest);
+}
+
 static bool on_item(void *context, struct bytes env_key, struct bytes value)
 {
     struct walk *walk = context;
@@ -320,7 +332,10 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
     if (range->skips_start && bytes_equal(env_key, range->start)) return true;
     walk->is_cut = walk->items_count >= range->items_max || walk->bytes >= range->bytes_max ||
                    is_unit_full(&prefetch->units[prefetch->unit]);
-    if (walk->is_cut) return false;
+    if (walk->is_cut) {
+        add_headers(walk, env_key);
+        return false;
+    }
 
     /* Only the size of a row has been checked. The other items are small. */
     struct row_header header = {};
