@@ -296,6 +296,23 @@ static void compare_rows(const struct replica *replica)
 
 /* ---- events ---- */
 
+static size_t row_bytes_of(const struct model_version *row)
+{
+    return row->exists ? ROW_HEADER_BYTES + strlen(row->content_type) + row->value->count : 0;
+}
+
+/* Returns the size of the events of a revision, with or without their previous rows. */
+static size_t revision_bytes(const struct model *model, uint64_t revision, bool has_previous)
+{
+    size_t bytes = 0, end = model_events_after(model, revision);
+    for (size_t i = model_events_after(model, revision - 1); i < end; i++) {
+        const struct model_event *event = &model->events[i];
+        bytes += EVENT_HEAD_BYTES + event->key.count + row_bytes_of(&event->row);
+        if (has_previous) bytes += row_bytes_of(&event->previous);
+    }
+    return bytes;
+}
+
 /* Checks that a history has exactly the events of the revisions that it claims to have. */
 static void compare_history(const struct replica *replica, struct history *history, bool has_rows)
 {
@@ -303,6 +320,8 @@ static void compare_history(const struct replica *replica, struct history *histo
     uint64_t after = history_first(history) - 1;
     struct history_cursor cursor = history_seek(history, after);
     struct event event;
+    uint64_t measured =
+        0; /* the last revision that is known to be too large for its previous rows */
     size_t end = model_events_after(model, replica->state.group.revision);
     for (size_t i = model_events_after(model, after); i < end; i++) {
         const struct model_event *expected = &model->events[i];
@@ -319,8 +338,10 @@ static void compare_history(const struct replica *replica, struct history *histo
 
         /* The deletion of a range can be undone only with all previous rows. */
         const struct buf *entry = replica->run->log[expected->row.index - 1].entry;
-        if (command_type_of(entry_payload(entry)) == COMMAND_DELETE_RANGE)
-            HOLDS(!event.is_previous_dropped);
+        bool is_range = command_type_of(entry_payload(entry)) == COMMAND_DELETE_RANGE;
+        if (!is_range || !event.is_previous_dropped || event.revision == measured) continue;
+        HOLDS(revision_bytes(model, event.revision, true) > EVENT_REVISION_BYTES_MAX);
+        measured = event.revision;
     }
     HOLDS(!history_next(&cursor, &event));
 }
@@ -351,7 +372,8 @@ static void compare_watch(const struct replica *replica)
 
     /* A merged purge hides more, and a large revision may lack previous rows. */
     HOLDS(position < hidden);
-    if (model->lasting.exact_purges_count <= PURGES_MAX && !filter.has_previous)
+    bool is_oversized = revision_bytes(model, position + 1, false) > EVENT_REVISION_BYTES_MAX;
+    if (model->lasting.exact_purges_count <= PURGES_MAX && !filter.has_previous && !is_oversized)
         SAME(position + 1, hidden);
 }
 

@@ -602,8 +602,10 @@ static void maybe_add_format(const struct generator *gen, struct command *comman
     command->is_tentative = command->format >= FORMATS_READ_ONLY && one_in(16);
     if (gen->run->has_versions) {
         command->clock_us = versions_read_clock(gen->run);
+        bool has_large = command->format >= FORMATS_LARGE_DELETIONS;
         if (command->type == COMMAND_DELETE_RANGE)
-            command->extent = (enum deletion_extent)below(DELETION_WHOLE + 1);
+            command->extent =
+                (enum deletion_extent)below((has_large ? DELETION_LARGE : DELETION_WHOLE) + 1);
         return;
     }
     command->clock_us = deviates(gen) ? any_number(0, COMMAND_CLOCK_US_MAX)

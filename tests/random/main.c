@@ -64,7 +64,7 @@ static void run_seed(const struct options *options, const char *dir, struct tota
     bool has_deletions = options->has_versions && options->seed % DELETIONS_EVERY == 0;
     run_init(&run, dir, (uint32_t)page_bytes, has_deletions ? FORMATS_NEWEST : (uint8_t)formats);
     if (has_deletions) {
-        generate_deletions(&run, (uint32_t)(options->seed % 3));
+        generate_deletions(&run, options->seed / DELETIONS_EVERY);
     } else {
         (options->is_queue ? generate_queue : generate_mixture)(&run);
     }

@@ -155,9 +155,9 @@ void run_step_replicas(struct run *run);
 
 void generate_mixture(struct run *run);
 void generate_queue(struct run *run);
-/* Deletes a range just above and then at a limit of one revision: 0 for that of all keys, 1 for
- * that of the keys with a rule, and 2 for that of the bytes. */
-void generate_deletions(struct run *run, uint32_t limit);
+/* Deletes a range just above and then at a limit of one revision. Consecutive numbers select the
+ * limits in turn. */
+void generate_deletions(struct run *run, uint64_t number);
 
 /* Compares past states, moves the wall clock, and sends some rules, sweeps and purges. */
 void versions_step(struct run *run);

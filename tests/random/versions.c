@@ -19,7 +19,8 @@
 
 static void append(struct run *run, struct command command)
 {
-    command_set_format(&command, FORMATS_AUTHORS, bytes_make("root", below(5)));
+    uint32_t formats = command.extent == DELETION_LARGE ? FORMATS_LARGE_DELETIONS : FORMATS_AUTHORS;
+    command_set_format(&command, formats, bytes_make("root", below(5)));
     command.clock_us = versions_read_clock(run);
     command.value_bytes_max = VALUE_BYTES_MAX;
     run_append(run, &command);
@@ -196,26 +197,40 @@ void versions_step(struct run *run)
 
 #define NUMBERED_KEY_BYTES 4u
 
-static struct bytes numbered_key(char folder, uint32_t number, uint8_t space[NUMBERED_KEY_BYTES])
+/* What a deletion exceeds. The last three cases are for DELETION_LARGE. */
+enum limit {
+    LIMIT_WHOLE_KEYS,
+    LIMIT_VERSIONS,
+    LIMIT_WHOLE_BYTES,
+    LIMIT_PREVIOUS_ROWS,
+    LIMIT_LARGE_BYTES,
+    LIMIT_LARGE_KEYS,
+    LIMITS_COUNT,
+};
+
+/* Makes a key of key_bytes, of which `space` already has all but the first NUMBERED_KEY_BYTES. */
+static struct bytes numbered_key(char folder, uint32_t number, size_t key_bytes, uint8_t *space)
 {
     space[0] = (uint8_t)folder;
     for (uint32_t i = 1; i < NUMBERED_KEY_BYTES; i++)
         space[i] = (uint8_t)(number >> 8 * (NUMBERED_KEY_BYTES - 1 - i));
-    return bytes_make(space, NUMBERED_KEY_BYTES);
+    return bytes_make(space, key_bytes);
 }
 
 /* Writes the first keys of a folder, in large transactions. */
-static void fill_folder(struct run *run, char folder, uint32_t count, size_t value_bytes)
+static void fill_with_keys(struct run *run, char folder, uint32_t count, size_t key_bytes,
+                           size_t value_bytes)
 {
-    static uint8_t keys[TXN_COMPOUND_LIST_MAX][NUMBERED_KEY_BYTES];
+    static uint8_t keys[TXN_COMPOUND_LIST_MAX][KEY_BYTES_MAX];
     struct buf *value = value_create(FORM_BYTES, value_bytes);
-    uint32_t list_max = (uint32_t)TL_MIN(MIB / (value_bytes + 1) + 1, TXN_COMPOUND_LIST_MAX);
+    uint32_t list_max =
+        (uint32_t)TL_MIN(MIB / (key_bytes + value_bytes) + 1, TXN_COMPOUND_LIST_MAX);
     for (uint32_t number = 0; number < count;) {
         struct txn *txn = txn_create(0, list_max, 0);
         for (uint32_t i = 0; i < list_max && number < count; i++) {
             txn->ops[TXN_THEN][txn->ops_count[TXN_THEN]++] =
                 (struct txn_op){.type = COMMAND_PUT,
-                                .key = numbered_key(folder, number++, keys[i]),
+                                .key = numbered_key(folder, number++, key_bytes, keys[i]),
                                 .value = buf_bytes(value)};
         }
         struct buf *encoded = txn_encode(txn);
@@ -230,6 +245,11 @@ static void fill_folder(struct run *run, char folder, uint32_t count, size_t val
     buf_release(value);
 }
 
+static void fill_folder(struct run *run, char folder, uint32_t count, size_t value_bytes)
+{
+    fill_with_keys(run, folder, count, NUMBERED_KEY_BYTES, value_bytes);
+}
+
 static void send_deletion(struct run *run, enum deletion_extent extent)
 {
     append(run, (struct command){.type = COMMAND_DELETE_RANGE, .extent = extent});
@@ -238,11 +258,17 @@ static void send_deletion(struct run *run, enum deletion_extent extent)
 
 /* Fills the folders a and b up to one limit of a whole deletion. Returns the size of the value with
  * which the key "c" then exceeds that limit by the least amount. */
-static size_t fill_to_limit(struct run *run, uint32_t limit)
+static size_t fill_to_limit(struct run *run, enum limit limit)
 {
-    if (limit == 0) {
+    if (limit == LIMIT_WHOLE_KEYS) {
         fill_folder(run, 'a', KV_WHOLE_KEYS_MAX, any_size(64) - 1);
-    } else if (limit == 1) {
+    } else if (limit == LIMIT_LARGE_KEYS) {
+        fill_folder(run, 'a', KV_LARGE_KEYS_MAX, any_size(64) - 1);
+    } else if (limit == LIMIT_LARGE_BYTES) {
+        const uint32_t event_bytes = 2 * KIB << below(2);
+        fill_with_keys(run, 'a', KV_LARGE_BYTES_MAX / event_bytes, event_bytes - EVENT_HEAD_BYTES,
+                       any_size(64) - 1);
+    } else if (limit == LIMIT_VERSIONS) {
         send_rule(run, bytes_of("a"), VERSIONS_COUNT_MIN);
         send_rule(run, bytes_of("c"), VERSIONS_COUNT_MIN);
         fill_folder(run, 'a', KV_DELETION_KEYS_MAX, any_size(8 * KIB));
@@ -257,23 +283,30 @@ static size_t fill_to_limit(struct run *run, uint32_t limit)
     return 0;
 }
 
-void generate_deletions(struct run *run, uint32_t limit)
+void generate_deletions(struct run *run, uint64_t number)
 {
+    enum limit limit = (enum limit)(number % LIMITS_COUNT);
+    bool is_large = limit >= LIMIT_LARGE_BYTES || (limit == LIMIT_VERSIONS && one_in(2));
     size_t value_bytes = fill_to_limit(run, limit);
     send_sweeps(run, 40);
     fill_folder(run, 'c', 1, value_bytes);
-    send_deletion(run, DELETION_WHOLE);
+    send_deletion(run, is_large ? DELETION_LARGE : DELETION_WHOLE);
 
-    /* Either a step makes the rest fit, or the last key goes or shrinks. */
+    /* Either previous rows are dropped, a step makes the rest fit, or the last key goes or
+     * shrinks. */
     uint8_t space[NUMBERED_KEY_BYTES];
-    if (one_in(4)) {
+    if (limit == LIMIT_PREVIOUS_ROWS) {
+        is_large = true;
+    } else if (one_in(4)) {
         send_deletion(run, DELETION_WHOLE_OR_STEP);
     } else if (value_bytes > 0) {
         fill_folder(run, 'c', 1, value_bytes - 1);
     } else {
-        append(run, (struct command){.type = COMMAND_DELETE, .key = numbered_key('c', 0, space)});
+        append(run, (struct command){.type = COMMAND_DELETE,
+                                     .key = numbered_key('c', 0, sizeof space, space)});
     }
-    send_deletion(run, one_in(2) ? DELETION_WHOLE : DELETION_WHOLE_OR_STEP);
+    enum deletion_extent whole = one_in(2) ? DELETION_WHOLE : DELETION_WHOLE_OR_STEP;
+    send_deletion(run, is_large || one_in(3) ? DELETION_LARGE : whole);
     compare_all(&run->replicas[0]);
     compare_past_states(run);
 

@@ -486,7 +486,7 @@ static struct kv_result run_delete_range(struct model *model, const struct comma
 {
     struct deletion deletion = deletion_begin(model);
     deletion.is_whole = model_deletes_whole(model, command);
-    if (command->extent == DELETION_WHOLE && !deletion.is_whole)
+    if (command->extent >= DELETION_WHOLE && !deletion.is_whole)
         return (struct kv_result){.status = KV_TXN_TOO_LARGE, .revision = model->revision};
     struct bytes next = deletion_add_range(model, &deletion, command->key, command->value);
     struct kv_result result = deletion_end(model, &deletion);

@@ -581,7 +581,7 @@ struct kv_result model_run_versions(struct model *model, const struct command *c
 bool model_deletes_whole(struct model *model, const struct command *command)
 {
     if (command->extent == DELETION_STEP) return false;
-    size_t count = 0, ruled_count = 0, bytes = 0;
+    size_t count = 0, ruled_count = 0, bytes = 0, keys_bytes = 0;
     for (size_t i = 0; i < model->keys_count; i++) {
         struct bytes key = buf_bytes(model->keys[i].key);
         if (!bytes_are_within(key, command->key, command->value)) continue;
@@ -589,20 +589,26 @@ bool model_deletes_whole(struct model *model, const struct command *command)
         if (row == NULL || !row->exists) continue;
         count++;
         ruled_count += rule_of(model, key) != NULL;
+        keys_bytes += EVENT_HEAD_BYTES + key.count;
         bytes += EVENT_HEAD_BYTES + key.count + ROW_HEADER_BYTES + strlen(row->content_type) +
                  row->value->count;
     }
 
     struct version_counters *counters = &model->lasting.counters;
-    if (count > 30000 || ruled_count > 1024 || bytes > 13u << 20) {
-        counters->wholes_refused += command->extent == DELETION_WHOLE;
-        counters->wholes_in_steps += command->extent != DELETION_WHOLE;
+    bool fits = command->extent == DELETION_LARGE ? count <= 100000 && keys_bytes <= 32u << 20
+                                                  : count <= 30000 && bytes <= 13u << 20;
+    if (!fits || ruled_count > 1024) {
+        counters->wholes_refused += command->extent != DELETION_WHOLE_OR_STEP;
+        counters->wholes_in_steps += command->extent == DELETION_WHOLE_OR_STEP;
         return false;
     }
     counters->wholes_above_a_step += count > KV_DELETION_KEYS_MAX;
     counters->wholes_at_keys_limit += count == 30000;
     counters->wholes_at_rules_limit += ruled_count == 1024 && count > ruled_count;
     counters->wholes_at_bytes_limit += bytes == 13u << 20;
+    counters->larges_at_keys_limit += count == 100000;
+    counters->larges_at_bytes_limit += keys_bytes == 32u << 20;
+    counters->larges_with_values += bytes > 13u << 20 && keys_bytes < 1u << 20;
     return true;
 }
 

@@ -55,6 +55,9 @@
     X(wholes_at_keys_limit)       \
     X(wholes_at_bytes_limit)      \
     X(wholes_at_rules_limit)      \
+    X(larges_at_keys_limit)       \
+    X(larges_at_bytes_limit)      \
+    X(larges_with_values)         \
     X(wholes_refused)             \
     X(wholes_in_steps)
 

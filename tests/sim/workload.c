@@ -614,8 +614,11 @@ static struct buf *encode_write(const struct sim *sim, const struct client *clie
         struct bytes author = bytes_make("author", client->number % sizeof "author");
         command_set_format(&command, node_formats(node->node), author);
     }
-    if (sim->swarm.has_versions && command.format != 0 && command.type == COMMAND_DELETE_RANGE)
+    if (sim->swarm.has_versions && command.format != 0 && command.type == COMMAND_DELETE_RANGE) {
         command.extent = (enum deletion_extent)(client->attempt % (DELETION_WHOLE + 1));
+        bool is_large = command.format >= FORMATS_LARGE_DELETIONS && client->number % 2 == 0;
+        if (command.extent == DELETION_WHOLE && is_large) command.extent = DELETION_LARGE;
+    }
     return command_encode(&command);
 }
 

@@ -269,14 +269,18 @@ static bool wake_all_idle(struct node *node, struct group_watches *watches)
     return true;
 }
 
+/* Wakes the idle watches of the keys that have changed up to revision `last`. Returns false if the
+ * work budget runs out first. The next call repeats the interrupted revision. The events of the
+ * first revision are therefore free, or else a long one would use up every budget. */
 static bool wake_by_events(struct node *node, struct group_watches *watches,
                            struct history *history, uint64_t last)
 {
+    uint64_t first = watches->dispatched + 1;
     struct history_cursor cursor = history_seek(history, watches->dispatched);
     struct event event;
     while (watches->idle != NULL && history_next(&cursor, &event) && event.revision <= last) {
         watches->dispatched = event.revision - 1;
-        node->watches.work_left -= 2;
+        if (event.revision > first) node->watches.work_left -= 2;
         for (struct interval *found; (found = interval_find(watches->idle, event.key)) != NULL;) {
             if (node->watches.work_left <= 0) return false;
             make_behind(node, TL_CONTAINER_OF(found, struct watch_part, interval));

@@ -81,7 +81,7 @@ OTHER_FAULTS = ", ".join(
 ETCD_ROUTES = ("/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")
 # The documented HTTP statuses that the test cannot cause, as (status, reason, operations).
 STATUSES_NOT_TRIED = (
-    ("413", "the range would need 30,000 keys, as in test_atomic_deletion.py", "delete /v1/kv"),
+    ("413", "the range would need 100,000 keys, as in test_atomic_deletion.py", "delete /v1/kv"),
     (
         "404",
         "the node would have to be a member of a sharded cluster, and of no shard",

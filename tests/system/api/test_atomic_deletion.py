@@ -7,10 +7,12 @@ import pytest
 from lib.bench import fill
 from lib.damage import trilith
 from lib.etcd_api import Gateway, Grpc, expect_error, prefix
+from lib.etcdctl import Etcdctl
 from lib.secured import expect
 from lib.watches import Watch
 
-KEYS_MAX = 30_000
+KEYS_MAX = 30_000  # the limit of a deletion that keeps all previous values
+LARGE_KEYS_MAX = 100_000
 REVISION_BYTES_MAX = 13 << 20
 EVENT_BYTES = 20 + 96  # an event's head and the header of its previous row
 INVALID = 3
@@ -29,14 +31,13 @@ def delete(node, query):
 
 
 @pytest.mark.tier(3)
-def test_the_largest_number_of_keys_is_deleted_in_one_revision(cluster):
+def test_the_largest_number_of_keys_is_deleted_with_all_previous_rows(cluster):
     leader, follower = cluster.leader(), cluster.followers()[0]
     fill(leader, KEYS_MAX)
     revision = leader.put("bench/more", "").revision
-    refused = expect(delete(follower, "prefix=bench/&atomic=1"), 413).json()["error"]
-    assert "30000 keys" in refused["message"] and refused["outcome"] == "not_executed"
     with Grpc(follower) as client:
-        expect_error(client.call("delete", **prefix(b"bench/")), INVALID, "trilith delete")
+        refused = client.call("delete", **prefix(b"bench/"), prev_kv=True)
+        expect_error(refused, INVALID, "30000 keys")
     assert revision_of(leader) == revision and count(leader, "bench/") == KEYS_MAX + 1
 
     with Watch(follower, "prefix=bench/&previous") as watch:
@@ -56,7 +57,8 @@ def test_the_events_of_a_deletion_may_fill_a_revision_and_keep_all_previous_rows
     with Gateway(node) as client:
         for key in keys:
             client.must("put", key=key, value=value + b"x" * (key == keys[-1]))
-        expect_error(client.call("delete", **prefix(b"k/")), INVALID, "--allow-stepwise-deletes")
+        refused = client.call("delete", **prefix(b"k/"), prev_kv=True)
+        expect_error(refused, INVALID, "--allow-stepwise-deletes")
         client.must("put", key=keys[-1], value=value)
 
         before = revision_of(node)
@@ -64,6 +66,76 @@ def test_the_events_of_a_deletion_may_fill_a_revision_and_keep_all_previous_rows
             assert client.must("delete", **prefix(b"k/"))["header"]["revision"] == before + 1
             assert [len(e["previous"]["value"]) for e in watch.events()] == [len(value)] * len(keys)
     assert node.get(f"k/15?at={before}").body == value
+
+
+@pytest.mark.tier(3)
+def test_the_largest_number_of_keys_is_deleted_in_one_revision(cluster):
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    fill(leader, LARGE_KEYS_MAX)
+    revision = leader.put("bench/more", "").revision
+    refused = expect(delete(follower, "prefix=bench/&atomic=1"), 413).json()["error"]
+    assert "100000 keys" in refused["message"] and refused["outcome"] == "not_executed"
+    with Grpc(follower) as client:
+        expect_error(client.call("delete", **prefix(b"bench/")), INVALID, "trilith delete")
+    assert revision_of(leader) == revision and count(leader, "bench/") == LARGE_KEYS_MAX + 1
+
+    with Watch(follower, "prefix=bench/") as watch:
+        response = delete(follower, "prefix=bench/0&atomic=1")
+        assert response.json() == {"deleted": LARGE_KEYS_MAX, "atomic": True}
+        assert len(watch.events()) == LARGE_KEYS_MAX
+    assert count(leader, "bench/") == 1 and revision_of(leader) == revision + 1
+
+
+@pytest.mark.needs("etcdctl")
+def test_etcdctl_deletes_large_values(new_cluster):
+    [node] = new_cluster(1).nodes
+    ctl = Etcdctl([node])
+    keys = [f"k/{i:02}" for i in range(14)]
+    for key in keys:
+        ctl("put", key, text="x" * 1_000_000)
+    revision = ctl.revision()
+
+    ctl.fails("nothing was deleted", "del", "", "--prefix", "--prev-kv")
+    assert ctl("del", "", "--prefix") == ["14"]
+    assert ctl.revision() == revision + 1
+    with ctl.start("watch", "k/", "--prefix", f"--rev={revision + 1}") as watch:
+        assert watch.read_lines(3 * 14) == [line for key in keys for line in ("DELETE", key, "")]
+    ctl.fails("compacted", "watch", "k/", "--prefix", "--prev-kv", f"--rev={revision + 1}")
+
+
+def put_many(node, keys, value):
+    for first in range(0, len(keys), 1000):
+        puts = [{"op": "put", "key": key, "value": value} for key in keys[first : first + 1000]]
+        expect(node.request("POST", "/v1/txn", json.dumps({"then": puts}), timeout=60), 200)
+
+
+@pytest.mark.needs("etcdctl")
+def test_etcdctl_deletes_the_keys_of_check_perf_and_only_their_watch_is_compacted(cluster):
+    """The keys are those of `etcdctl check perf --load m`, whose events exceed a message."""
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    start = "/etcdctl-check-perf/"
+    keys = [f"{start}{i:0256}" for i in range(60_000)]
+    put_many(leader, keys, "x" * 1024)
+    ctl = Etcdctl([follower])
+    revision = ctl.revision()
+
+    since = f"--rev={revision + 1}"
+    with Watch(follower, "prefix=other&previous") as other, ctl.start(
+        "watch", keys[-1], since
+    ) as last:
+        assert ctl("del", start, "--prefix") == [str(len(keys))]
+        assert last.read_lines(2) == ["DELETE", keys[-1]]
+        assert leader.put("other", "1").revision == revision + 2
+        assert [event["key"] for event in other.events()] == ["other"]
+    ctl.fails("compacted", "watch", start, "--prefix", since)
+
+    # The replica gets the later revision from its table, its log or a peer.
+    follower.kill()
+    follower.start()
+    cluster.wait_ready()
+    assert count(follower, start) == 0
+    with ctl.start("watch", "", "--prefix", f"--rev={revision + 2}") as watch:
+        assert watch.read_lines(3) == ["PUT", "other", "1"]
 
 
 @pytest.mark.parametrize("keys", [1024, 1025])

@@ -98,6 +98,38 @@ Test(node_watch, a_revision_that_exceeds_a_message_is_not_split)
     cluster_destroy(cluster);
 }
 
+Test(node_watch, an_idle_watch_is_woken_by_the_last_event_of_a_long_revision)
+{
+    struct cluster *cluster = cluster_create(1);
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    struct kv_result result;
+    char key[8];
+    for (uint32_t i = 0; i < 10'000; i++) {
+        (void)snprintf(key, sizeof key, "%05u", i);
+        cr_assert_eq(site_put(site, key, "1", &result), TL_OK);
+    }
+
+    struct tally tally = {};
+    struct node_watch watch = {.filter.start = bytes_of(key),
+                               .first_group = NODE_DATA_GROUP,
+                               .groups_count = 1,
+                               .on_events = on_events,
+                               .on_end = on_end,
+                               .context = &tally};
+    cr_assert_eq(node_watch_open(site->node, &watch, &result.revision), TL_OK);
+    (void)node_watch_resume(site->node, &watch);
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+
+    struct command command = {.type = COMMAND_DELETE_RANGE, .extent = DELETION_WHOLE};
+    command_set_format(&command, FORMATS_NEWEST, bytes_make(NULL, 0));
+    struct write_op write_op;
+    cr_assert_eq(write_op_start(&write_op, site, command_encode(&command), CLUSTER_S), TL_OK);
+    cr_assert(cluster_run(cluster, CLUSTER_S, write_op_is_done, &write_op));
+    node_turn(site->node);
+    cr_assert_eq(tally.events_count, 1);
+    cluster_destroy(cluster);
+}
+
 Test(node_watch, a_stopping_node_ends_its_watches)
 {
     struct cluster *cluster = cluster_create(1);

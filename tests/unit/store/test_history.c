@@ -53,6 +53,13 @@ static void add_revisions(uint64_t first, uint64_t last, uint32_t value_bytes)
     }
 }
 
+/* Adds a revision that is too large for a message. Each of the keys a and b has half of it. */
+static void add_oversized(uint64_t revision)
+{
+    for (uint32_t i = 0; i < 8; i++)
+        add_revisions(revision, revision, EVENT_REVISION_BYTES_MAX / 16);
+}
+
 static enum tl_err read_from(struct history *from, const struct event_filter *filter,
                              uint64_t after, uint64_t last, uint64_t *out_position)
 {
@@ -316,6 +323,36 @@ Test(history, pieces_extend_a_history_and_its_index_and_keep_their_age)
     }
 }
 
+Test(history, an_oversized_revision_compacts_only_the_watches_whose_events_do_not_fit)
+{
+    add_revisions(1, 1, 1);
+    add_oversized(2);
+    add_revisions(3, 3, 1);
+    uint64_t position;
+    cr_assert(read_from(history, &all, 0, 3, &position) == TL_OK && position == 1);
+    cr_assert_eq(events->count, 2 * (EVENT_HEAD_BYTES + 1 + ROW_HEADER_BYTES + 1));
+    cr_assert_eq(read_from(history, &all, 1, 3, &position), TL_ERR_COMPACTED);
+    expect_revisions(history, 3, 3);
+
+    const struct event_filter half = {.start = bytes_of("b")};
+    cr_assert(read_from(history, &half, 1, 3, &position) == TL_OK && position == 2);
+    cr_assert_gt(events->count, EVENT_REVISION_BYTES_MAX / 2);
+}
+
+Test(history, a_piece_begins_after_the_newest_oversized_revision)
+{
+    add_oversized(1);
+    add_revisions(2, 2, 1);
+    add_oversized(3);
+    add_revisions(4, 5, 1);
+    struct history_piece piece = {.last = 5};
+    buf_release(history_get_piece(history, SIZE_MAX, &piece));
+    cr_assert_eq(piece.first, 4);
+
+    history_rewind(history, 2);
+    cr_assert_gt(history_first_shared(history), 1);
+}
+
 Test(history, pieces_do_not_displace_newer_events)
 {
     add_revisions(1, 300, 1000);
@@ -469,4 +506,15 @@ Test(history_table, the_newest_revision_is_kept_whatever_its_size)
     add_revisions(1, 2, VALUE_BYTES_MAX);
     cr_assert_eq(flush_and_load(2, KEPT_BYTES, 2), 2);
     cr_assert_eq(flush_and_load(3, KEPT_BYTES, 2), 3); /* Flush a revision that has no events. */
+}
+
+Test(history_table, a_table_keeps_only_the_revisions_after_an_oversized_revision)
+{
+    add_revisions(1, 2, 1);
+    cr_assert_eq(flush_and_load(2, SIZE_MAX, 2), 1);
+    add_oversized(3);
+    cr_assert_eq(flush_and_load(3, SIZE_MAX, 3), 4);
+    add_oversized(4);
+    add_revisions(5, 6, 1);
+    cr_assert_eq(flush_and_load(6, SIZE_MAX, 6), 5);
 }

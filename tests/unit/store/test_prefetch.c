@@ -221,6 +221,22 @@ Test(prefetch, a_unit_is_limited_and_large_units_are_deferred_once_much_has_been
     prefetch_destroy(prefetch);
 }
 
+Test(prefetch, a_walk_continues_with_the_headers_beyond_its_limit_of_values)
+{
+    const struct prefetch_range range = {
+        .items_max = ROWS_COUNT, .bytes_max = 100'000, .headers_bytes_max = SIZE_MAX};
+    struct prefetch *prefetch = prefetch_create();
+    cr_assert(prefetch_select(prefetch, views));
+    (void)prefetch_begin_unit(prefetch);
+    prefetch_enlarge_unit(prefetch);
+    prefetch_add_rows(prefetch, range);
+    prefetch_run(prefetch);
+    cr_assert_eq(prefetch_items_count(prefetch, 0), PREFETCH_UNLIMITED);
+    prefetch_destroy(prefetch);
+
+    cr_assert(was_requested(row_of(0)) && was_requested(row_of(2 * (ROWS_COUNT - 1))));
+}
+
 /* The test searches a damaged copy of the table. The copy is allocated with its exact size, so that
  * AddressSanitizer detects any access outside it. */
 Test(prefetch, damaged_pages_end_a_search)

@@ -253,6 +253,21 @@ Test(command, a_format_is_set_and_enabled_only_from_version_9_on)
     cr_assert(same_fingerprint(&command), "a retry must survive an upgrade");
 }
 
+Test(command, a_large_deletion_needs_version_10)
+{
+    for (uint32_t formats = 9; formats <= 10; formats++) {
+        struct command command = {.type = COMMAND_DELETE_RANGE, .extent = DELETION_WHOLE};
+        command_set_format(&command, formats, bytes_of(""));
+        struct buf *entry = command_encode(&command);
+        entry->data[ENTRY_HEADER_BYTES + 22] = DELETION_LARGE;
+        cr_assert_eq(accepts_command(entry_payload(entry)), formats == 10);
+        buf_release(entry);
+
+        command.extent = DELETION_LARGE;
+        cr_assert_eq(command_is_enabled(&command, formats), formats == 10);
+    }
+}
+
 Test(command, the_clock_and_the_stamp_are_set_beside_an_author_of_any_length)
 {
     uint8_t author[AUTHOR_BYTES_MAX];
