@@ -39,19 +39,22 @@ static size_t counted_bytes(enum deletion_extent extent, struct bytes key, const
     return event_bytes(&event);
 }
 
-/* Counts a row against the limits of the deletion. Returns false if it exceeds one. No limit
- * depends on whether this replica keeps a history. */
-static bool count_row(const struct kv_apply *apply, struct kv_deletion *deletion, struct bytes key,
-                      const struct kv_row *old)
+/* Adds a row to the deletion. Returns false instead if that would exceed a limit. No limit depends
+ * on whether this replica keeps a history. */
+static bool add_row(const struct kv_apply *apply, struct kv_deletion *deletion,
+                    const struct kv_deleted *deleted)
 {
-    size_t bytes = deletion->bytes + counted_bytes(deletion->extent, key, old);
+    const struct event event = {.key = deleted->key, .previous = deleted->old.row};
+    size_t bytes = deletion->bytes + counted_bytes(deletion->extent, deleted->key, &deleted->old);
     if (deletion->extent != DELETION_STEP)
-        deletion->versioned_count += kv_rule_of(apply, key) != NULL;
+        deletion->versioned_count += kv_rule_of(apply, deleted->key) != NULL;
+    if (deletion->count == limits[deletion->extent].keys_max) return false;
     if (bytes > limits[deletion->extent].bytes_max) return false;
     if (deletion->versioned_count > KV_DELETION_KEYS_MAX) return false;
 
     deletion->bytes = bytes;
-    deletion->events_bytes += event_bytes(&(struct event){.key = key, .previous = old->row});
+    deletion->events_bytes += event_bytes(&event);
+    deletion->rows[deletion->count++] = *deleted;
     return true;
 }
 
@@ -60,14 +63,13 @@ enum tl_err kv_deletion_add(struct kv_apply *apply, struct kv_deletion *deletion
 {
     *out_is_added = false;
     if (deletion->count == limits[deletion->extent].keys_max) return TL_OK;
-    struct kv_row old;
-    enum tl_err err = kv_row_read(apply, key, &old);
+    struct kv_deleted deleted = {.key = key, .is_expired = is_expired};
+    enum tl_err err = kv_row_read(apply, key, &deleted.old);
     if (err != TL_OK) return err;
-    if (!old.exists) return kv_apply_corrupt(apply, "the row of a deadline or lease is missing");
+    if (!deleted.old.exists)
+        return kv_apply_corrupt(apply, "the row of a deadline or lease is missing");
 
-    *out_is_added = count_row(apply, deletion, key, &old);
-    if (*out_is_added)
-        deletion->rows[deletion->count++] = (struct kv_deleted){key, old, is_expired};
+    *out_is_added = add_row(apply, deletion, &deleted);
     return TL_OK;
 }
 
@@ -88,8 +90,16 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
     if (range->end.count > 0 && bytes_compare(key, range->end) >= 0) return false;
     /* Skip deleted items, and the lease's own item, which precedes its keys. */
     if (value.data == NULL || key.count == 0) return true;
+
     bool is_added;
-    walk->err = kv_deletion_add(walk->apply, walk->deletion, key, range->is_expired, &is_added);
+    if (env_key.data[0] == ENV_KEY_ROW) {
+        /* A second lookup of the row would cost more than the walk, above all for long keys. */
+        struct kv_deleted deleted = {.key = key, .is_expired = range->is_expired};
+        walk->err = kv_row_decode(walk->apply, env_key, &value, &deleted.old);
+        is_added = walk->err == TL_OK && add_row(walk->apply, walk->deletion, &deleted);
+    } else {
+        walk->err = kv_deletion_add(walk->apply, walk->deletion, key, range->is_expired, &is_added);
+    }
     if (!is_added) walk->next = key;
     return is_added;
 }

@@ -154,6 +154,9 @@ enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row 
 
 /* Reads any item that is encoded as a row. */
 enum tl_err kv_row_read_at(struct kv_apply *apply, struct bytes env_key, struct kv_row *out_old);
+/* Decodes such an item that has already been found. `row` is NULL if the item is absent. */
+enum tl_err kv_row_decode(struct kv_apply *apply, struct bytes env_key, const struct bytes *row,
+                          struct kv_row *out_old);
 
 /* Verifies the checksum of an existing row's value, and returns the value in *out_value. */
 enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row, struct bytes *out_value);

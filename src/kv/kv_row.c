@@ -13,18 +13,22 @@ enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row 
 enum tl_err kv_row_read_at(struct kv_apply *apply, struct bytes env_key, struct kv_row *out_old)
 {
     *out_old = (struct kv_row){};
+    struct bytes row = {};
+    enum tl_err err = kv_table_get(apply->table, env_key, &row);
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND) return err;
+    return kv_row_decode(apply, env_key, err == TL_OK ? &row : NULL, out_old);
+}
+
+enum tl_err kv_row_decode(struct kv_apply *apply, struct bytes env_key, const struct bytes *row,
+                          struct kv_row *out_old)
+{
+    *out_old = (struct kv_row){};
     apply->cost_bytes +=
         KV_ROW_COST_BYTES * (1 + key_excess_bytes(env_key.count - 1) / SHORT_KEY_BYTES_MAX);
+    if (row == NULL) return TL_OK;
 
-    enum tl_err err = kv_table_get(apply->table, env_key, &out_old->row);
-    if (err == TL_ERR_NOT_FOUND) {
-        return TL_OK;
-    }
-    if (err != TL_OK) {
-        return err;
-    }
-
-    err = row_decode(out_old->row, true, &out_old->header);
+    out_old->row = *row;
+    enum tl_err err = row_decode(out_old->row, true, &out_old->header);
     if (err == TL_ERR_CORRUPT) {
         return kv_apply_corrupt(apply, "a row's header failed its check");
     }
