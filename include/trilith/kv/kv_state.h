@@ -35,8 +35,9 @@
 /* The limit of the keys of a range that is deleted as a whole. Their events must also fit into
  * EVENT_REVISION_BYTES_MAX, and at most KV_DELETION_KEYS_MAX of them may have lasting versions. */
 #define KV_WHOLE_KEYS_MAX 30000u
-/* The limits of a DELETION_LARGE, which keep its turn well below an election timeout: its keys, and
- * the size of their events without previous rows. The limit for lasting versions is the same. */
+/* The limits of a DELETION_LARGE: its keys, and the size of their events without previous rows. An
+ * entry is applied in one turn, and each key takes a few microseconds, so higher limits would
+ * silence a leader for longer than an election timeout. The limit for lasting versions stays. */
 #define KV_LARGE_KEYS_MAX 100000u
 #define KV_LARGE_BYTES_MAX (32u * 1024u * 1024u)
 /* Limits of a tablet's intents, of the total size of their parts, and of its commit records. */

@@ -201,13 +201,23 @@ def check_unfinished(c, versions):
     expect(0, "Saved", c.nodes, "backup", "/dev/null")
 
 
+def delete_large_values(node):
+    """Returns the status of an atomic deletion that needs format 10."""
+    for i in range(14):
+        assert node.put(f"large-deletion/{i}", bytes(1_000_000), timeout=30).status < 300
+    return node.request("DELETE", "/v1/kv?prefix=large-deletion/&atomic=1", timeout=30).status
+
+
 def check_finished(c, versions):
     wait_for(lambda: all(map(is_connected, c.nodes)), 10, "the connections of all members")
     check_new_requests_refused(c.nodes[0])
+    is_sharded = "--shards" in c.options
+    assert is_sharded or delete_large_values(c.nodes[0]) == 413
     expect(0, "The upgrade is finished", c.nodes, "upgrade", "finish")
     expect(0, '"changed": false', c.nodes[1:], "-o", "json", "upgrade", "finish")
     wait_for(lambda: formats_of(c.nodes) == {NEW_FORMAT}, 10, "the mark in every group")
     assert "upgrade" not in status_text(c.nodes)
+    assert is_sharded or delete_large_values(c.nodes[0]) == 200
 
     for request in NEW_REQUESTS:
         assert all(node.request(*request).status < 300 for node in c.nodes), request
