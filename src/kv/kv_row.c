@@ -12,11 +12,10 @@ enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row 
 
 enum tl_err kv_row_read_at(struct kv_apply *apply, struct bytes env_key, struct kv_row *out_old)
 {
-    *out_old = (struct kv_row){};
-    struct bytes row = {};
+    struct bytes row;
     enum tl_err err = kv_table_get(apply->table, env_key, &row);
-    if (err != TL_OK && err != TL_ERR_NOT_FOUND) return err;
-    return kv_row_decode(apply, env_key, err == TL_OK ? &row : NULL, out_old);
+    enum tl_err decoded = kv_row_decode(apply, env_key, err == TL_OK ? &row : NULL, out_old);
+    return err == TL_OK || err == TL_ERR_NOT_FOUND ? decoded : err;
 }
 
 enum tl_err kv_row_decode(struct kv_apply *apply, struct bytes env_key, const struct bytes *row,

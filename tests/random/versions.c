@@ -197,7 +197,7 @@ void versions_step(struct run *run)
 
 #define NUMBERED_KEY_BYTES 4u
 
-/* What a deletion exceeds. The last three cases are for DELETION_LARGE. */
+/* What a deletion exceeds. The last three cases are about DELETION_LARGE. */
 enum limit {
     LIMIT_WHOLE_KEYS,
     LIMIT_VERSIONS,
@@ -285,7 +285,9 @@ static size_t fill_to_limit(struct run *run, enum limit limit)
 
 void generate_deletions(struct run *run, uint64_t number)
 {
-    enum limit limit = (enum limit)(number % LIMITS_COUNT);
+    /* The last two cases take seconds, so only every fourth round has them. */
+    bool has_all = number / LIMITS_COUNT % 4 == 0;
+    enum limit limit = (enum limit)(number % (has_all ? LIMITS_COUNT : LIMIT_LARGE_BYTES));
     bool is_large = limit >= LIMIT_LARGE_BYTES || (limit == LIMIT_VERSIONS && one_in(2));
     size_t value_bytes = fill_to_limit(run, limit);
     send_sweeps(run, 40);

@@ -18,7 +18,7 @@
 #define EVENT_PREVIOUS_BYTES_MAX (8u * 1024u * 1024u)
 /* Limit of the total size of the events of one revision. The last term is for everything in the
  * events of a transaction's writes except their values and previous rows. Only a DELETION_LARGE can
- * exceed the limit. Such an *oversized* revision is neither stored in a table nor sent as a whole. */
+ * exceed the limit. Such an *oversized* revision is never stored in a table or sent as a whole. */
 #define EVENT_REVISION_BYTES_MAX (TXN_EFFECT_BYTES_MAX + EVENT_PREVIOUS_BYTES_MAX + 1024u * 1024u)
 
 struct event {
