@@ -80,7 +80,9 @@ test("an atomic deletion is whole or refused", async (t) => {
     return;
   }
   assert.equal(await atomically("d/small/"), 3);
-  for (let number = 0; number < 14; number++) await db.put(`d/large/${number}`, Buffer.alloc(2 ** 20));
-  await assert.rejects(atomically("d/large/"), { code: "too_large", outcome: "not_executed" });
-  assert.equal(await db.deleteRange({ prefix: "d/large/" }), 14);
+  // At most 1,024 keys of an atomic deletion may have lasting versions.
+  await db.txn({ then: Array.from({ length: 1024 }, (_, i) => ({ op: "put", key: `v/large/${i}`, value: "" })) });
+  await db.put("v/large/last", "");
+  await assert.rejects(atomically("v/large/"), { code: "too_large", outcome: "not_executed" });
+  assert.equal(await db.deleteRange({ prefix: "v/large/" }), 1025);
 });

@@ -92,7 +92,8 @@ class Versions(unittest.TestCase):
             self.assertEqual(self.db.delete_range(prefix="d/small/"), 3)
             return
         self.assertEqual(self.db.delete_range(prefix="d/small/", atomic=True), 3)
-        for number in range(14):
-            self.db.put(f"d/large/{number}", bytes(1 << 20))
-        self.assertEqual(refusal("d/large/"), ("too_large", "not_executed"))
-        self.assertEqual(self.db.delete_range(prefix="d/large/"), 14)
+        # At most 1,024 keys of an atomic deletion may have lasting versions.
+        self.db.txn(then=[txn.put(f"v/large/{number}", "") for number in range(1024)])
+        self.db.put("v/large/last", "")
+        self.assertEqual(refusal("v/large/"), ("too_large", "not_executed"))
+        self.assertEqual(self.db.delete_range(prefix="v/large/"), 1025)
