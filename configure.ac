@@ -35,7 +35,7 @@ CPPFLAGS=$saved_CPPFLAGS
 PKG_CHECK_MODULES([UV], [libuv >= 1.44])
 PKG_CHECK_MODULES([JANSSON], [jansson >= 2.13])
 PKG_CHECK_MODULES([XXHASH], [libxxhash >= 0.8])
-PKG_CHECK_MODULES([CURL], [libcurl >= 7.80])
+PKG_CHECK_MODULES([CURL], [libcurl >= 7.84])
 PKG_CHECK_MODULES([OPENSSL], [libssl >= 3.0 libcrypto >= 3.0])
 PKG_CHECK_MODULES([NGHTTP2], [libnghttp2 >= 1.52])
 AC_CHECK_LIB([nghttp2], [nghttp2_option_set_max_continuations], [:],

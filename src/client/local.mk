@@ -1,7 +1,7 @@
 lib_LIBRARIES += libtrilith.a
 libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/client_ops.c \
     src/client/client_lock.c src/client/client_retry.c src/client/client_routes.c src/client/client_watch.c \
-    src/client/client_results.c src/client/client_txn.c src/client/client_headers.c \
+    src/client/client_txn.c src/client/client_headers.c \
     src/client/client_response.c src/base/address.c src/base/base64.c src/base/clock.c src/base/utf8.c \
     src/client/client_cluster.c src/client/client_scan.c include/trilith/client/client_results.h \
     include/trilith/client/client_txn.h \
@@ -13,7 +13,11 @@ libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/
     src/client/client_credentials.c include/trilith/client/client_credentials.h $(secret_sources)
 libtrilith_a_SOURCES += src/client/send/attempt.c src/client/send/follow.c src/client/send/rounds.c \
     src/client/send/run.c src/client/send/send.h src/client/send/transfer.c
-libtrilith_a_CPPFLAGS = $(AM_CPPFLAGS) $(CURL_CFLAGS) $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS)
+libtrilith_a_SOURCES += src/client/decode/members.c src/client/decode/members.h src/client/decode/results.c \
+    src/encoding/json.c src/encoding/json_reader.c
+# The library has its own end of a failed assertion, which must not replace that of the programs.
+libtrilith_a_CPPFLAGS = $(AM_CPPFLAGS) $(CURL_CFLAGS) $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS) \
+    -Dtl_assert_failed=client_assert_failed
 libtrilith_a_CFLAGS = $(AM_CFLAGS) -fPIC
 pkginclude_HEADERS += include/trilith/client.h
 

@@ -210,6 +210,11 @@ static size_t decode_escape(const uint8_t *at, uint8_t *out_bytes, size_t *out_c
 
 size_t json_string_decode(struct json_string string, uint8_t *out_bytes)
 {
+    if (!string.has_escapes) {
+        if (string.raw.count > 0) memmove(out_bytes, string.raw.data, string.raw.count);
+        return string.raw.count;
+    }
+
     size_t count = 0;
     for (size_t i = 0; i < string.raw.count;) {
         uint8_t byte = string.raw.data[i++];

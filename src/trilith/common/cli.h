@@ -411,6 +411,9 @@ struct cli_bytes cli_decode(const struct json_t *object, const char *name,
 /* Adds a field in the form that cli_decode() reads. */
 void cli_encode(struct json_t *object, const char *name, const char *encoding_name,
                 const void *data, size_t data_bytes);
+struct strbuf;
+/* Adds JSON without spaces, like json_dumps(), but faster. */
+void cli_json_add_compact(struct strbuf *line, const struct json_t *json);
 /* Returns whether a content type is not empty, and is safe in an HTTP header. */
 bool cli_accepts_content_type(struct bytes type);
 /* Parses the JSON body of a response, and clears the response. The caller owns the result. Returns

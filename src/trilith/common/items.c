@@ -1,4 +1,4 @@
-/* items.c - decodes the keys and values in responses: text, or base64 if they are not UTF-8. */
+/* items.c - keys and values in JSON: text, or base64 if they are not UTF-8; and their lines. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -8,7 +8,9 @@
 #include "cli.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/base64.h"
+#include "trilith/base/strbuf.h"
 #include "trilith/base/utf8.h"
+#include "trilith/encoding/json.h"
 
 struct cli_bytes cli_decode(const json_t *object, const char *name, const char *encoding_name)
 {
@@ -45,6 +47,59 @@ void cli_encode(json_t *object, const char *name, const char *encoding_name, con
     cli_json_put(object, name, json_stringn_nocheck(text, count));
     cli_json_put(object, encoding_name, json_string("base64"));
     free(text);
+}
+
+static void add_string(struct strbuf *line, struct bytes text)
+{
+    static const char *const escapes[] = {['\b'] = "\\b", ['\t'] = "\\t", ['\n'] = "\\n",
+                                          ['\f'] = "\\f", ['\r'] = "\\r", ['"'] = "\\\"",
+                                          ['\\'] = "\\\\"};
+    strbuf_add_byte(line, '"');
+    while (text.count > 0) {
+        const size_t count = json_plain_run(text.data, text.count);
+        strbuf_add(line, bytes_make(text.data, count));
+        if (count == text.count) break;
+
+        const uint8_t byte = text.data[count];
+        if (escapes[byte] != NULL) {
+            strbuf_add(line, bytes_of(escapes[byte]));
+        } else {
+            strbuf_printf(line, "\\u%04X", byte);
+        }
+        text = bytes_skip(text, count + 1);
+    }
+    strbuf_add_byte(line, '"');
+}
+
+static int add_dumped(const char *data, size_t count, void *line)
+{
+    strbuf_add(line, bytes_make(data, count));
+    return 0;
+}
+
+/* jansson copies a string by characters, which would take most of the time of a scan. So this
+ * function writes the strings of objects itself, with the same escapes. */
+void cli_json_add_compact(struct strbuf *line, const json_t *json)
+{
+    if (json_is_string(json)) {
+        add_string(line, bytes_make(json_string_value(json), json_string_length(json)));
+    } else if (json_is_integer(json)) {
+        strbuf_printf(line, "%" JSON_INTEGER_FORMAT, json_integer_value(json));
+    } else if (json_object_size(json) == 0) {
+        (void)json_dump_callback(json, add_dumped, line, JSON_COMPACT | JSON_ENCODE_ANY);
+    } else {
+        json_t *object = (json_t *)json; /* The iterators change nothing. */
+        uint8_t separator = '{';
+        for (void *at = json_object_iter(object); at != NULL;
+             at = json_object_iter_next(object, at)) {
+            strbuf_add_byte(line, separator);
+            add_string(line, bytes_of(json_object_iter_key(at)));
+            strbuf_add_byte(line, ':');
+            cli_json_add_compact(line, json_object_iter_value(at));
+            separator = ',';
+        }
+        strbuf_add_byte(line, '}');
+    }
 }
 
 bool cli_accepts_content_type(struct bytes type)

@@ -12,6 +12,7 @@
 
 #include "trilith/base/alloc.h"
 #include "trilith/base/assert.h"
+#include "trilith/base/strbuf.h"
 #include "trilith/base/utf8.h"
 
 #define INPUT_BYTES_MAX (4u * 1024u * 1024u)
@@ -225,9 +226,9 @@ void cli_print_json_body(const struct trilith_response *response)
     if (count == 0 || response->body[count - 1] != '\n') (void)putchar('\n');
 }
 
-static void print_json(const json_t *root, size_t flags)
+void cli_print_json(const json_t *root)
 {
-    char *dump = json_dumps(root, flags);
+    char *dump = json_dumps(root, JSON_INDENT(2));
     if (dump != NULL) {
         cli_write_json(dump);
         (void)putchar('\n');
@@ -235,14 +236,13 @@ static void print_json(const json_t *root, size_t flags)
     free(dump);
 }
 
-void cli_print_json(const json_t *root)
-{
-    print_json(root, JSON_INDENT(2));
-}
-
 void cli_print_json_line(const json_t *root)
 {
-    print_json(root, JSON_COMPACT);
+    if (root == NULL) return;
+    [[gnu::cleanup(strbuf_clear)]] struct strbuf line = {};
+    cli_json_add_compact(&line, root);
+    strbuf_add_byte(&line, '\n');
+    cli_write_json((const char *)line.data);
 }
 
 void cli_json_put(json_t *object, const char *name, json_t *value)

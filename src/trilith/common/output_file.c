@@ -170,6 +170,7 @@ bool output_file_open(struct output_file *out_file, const char *verb, const char
     *out_file = (struct output_file){.verb = verb, .path = path};
     if (strcmp(path, "-") == 0) {
         out_file->is_stream = true;
+        out_file->is_terminal = isatty(STDOUT_FILENO) != 0;
         out_file->out = stdout;
         return true;
     }

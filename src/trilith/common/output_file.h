@@ -20,8 +20,9 @@
 struct output_file {
     FILE *out;      /* the stream to write to; NULL if the file is not open */
     bool is_stream; /* true if the output is written directly, and cannot be rewound or discarded */
-    const char *verb;                /* borrowed; the command's name, for error messages */
-    const char *path;                /* borrowed */
+    bool is_terminal; /* true if the stream is standard output, and that is a terminal */
+    const char *verb; /* borrowed; the command's name, for error messages */
+    const char *path; /* borrowed */
     struct temporary_file temporary; /* unused for a stream */
     char other_path[PATH_MAX];       /* the further name that a commit has chosen; empty if none */
 };

@@ -9,6 +9,7 @@
 
 #include "../backup/backup.h"
 #include "../common/report.h"
+#include "trilith/base/strbuf.h"
 #include "trilith/wire/lease.h"
 #include "trilith/wire/token.h"
 
@@ -17,8 +18,15 @@ constexpr size_t END_LINE_BYTES_MAX = 512;
 static bool write_line(struct export_file *file, const json_t *object)
 {
     FILE *out = file->output.out;
-    size_t escapes = out == stdout && isatty(STDOUT_FILENO) ? JSON_ENSURE_ASCII : 0; /* for C1 */
-    if (json_dumpf(object, out, JSON_COMPACT | escapes) == 0 && putc('\n', out) != EOF) return true;
+    if (file->output.is_terminal) {
+        cli_print_json_line(object); /* This also escapes the controls beyond ASCII. */
+        if (ferror(out) == 0) return true;
+    } else {
+        [[gnu::cleanup(strbuf_clear)]] struct strbuf line = {};
+        cli_json_add_compact(&line, object);
+        strbuf_add_byte(&line, '\n');
+        if (fwrite(line.data, line.count, 1, out) == 1) return true;
+    }
     output_file_report(&file->output);
     file->has_failed = true;
     return false;

@@ -266,18 +266,20 @@ def test_wrong_credentials_fail_at_once_with_advice(cluster, keys, other, tmp_pa
 
 
 @pytest.mark.needs("/etc/ssl/certs")
-def test_the_cas_of_the_system_are_trusted_by_default(cluster, keys, other, tmp_path):
+@pytest.mark.parametrize("place", ["file", "folder", "nowhere"])
+def test_the_cas_of_the_system_are_trusted_by_default(cluster, keys, other, tmp_path, place):
     """A mount namespace installs the cluster's CA as a system CA."""
     node, certs = cluster.nodes[0], str(tmp_path)
     hashed = subprocess.check_output(
         ["openssl", "x509", "-hash", "-noout", "-in", keys.ca], text=True
     ).strip()
-    for name in ("ca-certificates.crt", hashed + ".0"):
-        shutil.copy(keys.ca, os.path.join(certs, name))
+    for name, kind in ("ca-certificates.crt", "file"), (hashed + ".0", "folder"):
+        shutil.copy(keys.ca if place == kind else other.ca, os.path.join(certs, name))
     script = 'mount --bind "$0" /etc/ssl/certs && exec "$@"'
     wrapper = ("unshare", "--mount", "sh", "-c", script, certs)
     words = (*at(node), "--token-file", keys.token, "get", "stone")
-    expect(0, "granite", *words, wrapper=wrapper)
+    outcome = (5, "certificate is not accepted") if place == "nowhere" else (0, "granite")
+    expect(*outcome, *words, wrapper=wrapper)
     expect(5, "certificate is not accepted", "--ca", other.ca, *words, wrapper=wrapper)
 
 
