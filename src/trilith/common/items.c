@@ -84,7 +84,9 @@ void cli_json_add_compact(struct strbuf *line, const json_t *json)
     if (json_is_string(json)) {
         add_string(line, bytes_make(json_string_value(json), json_string_length(json)));
     } else if (json_is_integer(json)) {
-        strbuf_printf(line, "%" JSON_INTEGER_FORMAT, json_integer_value(json));
+        char digits[sizeof "-9223372036854775808"];
+        (void)snprintf(digits, sizeof digits, "%" JSON_INTEGER_FORMAT, json_integer_value(json));
+        strbuf_add(line, bytes_of(digits));
     } else if (json_object_size(json) == 0) {
         (void)json_dump_callback(json, add_dumped, line, JSON_COMPACT | JSON_ENCODE_ANY);
     } else {

@@ -6,6 +6,7 @@
 
 #include "report.h"
 #include "trilith/base/size.h"
+#include "trilith/encoding/json.h"
 
 static struct cli_table table;
 
@@ -68,35 +69,45 @@ static const char *escape_of(uint8_t byte)
     return byte < TL_COUNT_OF(escapes) ? escapes[byte] : NULL;
 }
 
+/* Returns the number of leading bytes that need no escape. JSON escapes those bytes too, and has a
+ * fast search for them. */
+static size_t plain_run(struct bytes text)
+{
+    for (size_t at = 0;; at++) {
+        if (at < text.count) at += json_plain_run(text.data + at, text.count - at);
+        if (at == text.count || escape_of(text.data[at]) != NULL) return at;
+    }
+}
+
 static void add_escaped(struct strbuf *line, struct bytes value)
 {
-    size_t begin = 0; /* the first byte that is not added yet */
-    for (size_t i = 0; i < value.count; i++) {
-        const char *escape = escape_of(value.data[i]);
-        if (escape == NULL) continue;
-        strbuf_add(line, bytes_make(value.data + begin, i - begin));
-        strbuf_add(line, bytes_of(escape));
-        begin = i + 1;
+    for (size_t count; (count = plain_run(value)) < value.count;
+         value = bytes_skip(value, count + 1)) {
+        strbuf_add(line, bytes_make(value.data, count));
+        strbuf_add(line, bytes_of(escape_of(value.data[count])));
     }
-    strbuf_add(line, bytes_skip(value, begin));
+    strbuf_add(line, value);
 }
 
 /* Adds a key unchanged. It refuses a key with a tab, a line end or a NUL, because a script would
  * read another key, with or without escapes. */
-static bool add_key(struct strbuf *line, const json_t *row, struct cli_bytes key)
+static bool add_key(struct strbuf *line, struct bytes key)
 {
     size_t i = 0;
     while (i < key.count && (key.data[i] == '\\' || escape_of(key.data[i]) == NULL)) i++;
     if (i == key.count) {
-        strbuf_add(line, bytes_make(key.data, key.count));
+        strbuf_add(line, key);
         return true;
     }
 
+    [[gnu::cleanup(json_decrefp)]] json_t *row = json_object();
+    cli_encode(row, "key", "key_encoding", key.data, key.count);
     char *shown = json_dumps(json_object_get(row, "key"), JSON_ENCODE_ANY | JSON_ENSURE_ASCII);
     (void)fflush(stdout); /* main() checks standard output at the end. */
     (void)report_error("the key %s%s contains a tab, a line end or a NUL, so the list ends before "
                        "it; use -o json",
-                       shown != NULL ? shown : "", key.is_text ? "" : " (in base64)");
+                       shown != NULL ? shown : "",
+                       json_object_size(row) == 1 ? "" : " (in base64)");
     free(shown);
     return false;
 }
@@ -111,7 +122,7 @@ static bool add_field(struct strbuf *line, const json_t *row, const char *member
     if (text.data == NULL) return report_error("the response has malformed base64");
     bool is_added = true;
     if (strcmp(member, "key") == 0) {
-        is_added = add_key(line, row, text);
+        is_added = add_key(line, bytes_make(text.data, text.count));
     } else {
         add_escaped(line, bytes_make(text.data, text.count));
     }
@@ -130,6 +141,19 @@ static bool print_raw(const struct column *columns, const json_t *row)
     }
     if (line.count > 0) (void)fwrite(line.data, 1, line.count - 1, stdout);
     (void)putchar('\n');
+    return true;
+}
+
+bool records_print_raw_item(const struct trilith_item *item)
+{
+    [[gnu::cleanup(strbuf_clear)]] struct strbuf line = {};
+    if (!add_key(&line, bytes_make(item->key, item->key_bytes))) return false;
+    if (item->value != NULL) {
+        strbuf_add_byte(&line, '\t');
+        add_escaped(&line, bytes_make(item->value, item->value_bytes));
+    }
+    strbuf_add_byte(&line, '\n');
+    (void)fwrite(line.data, 1, line.count, stdout);
     return true;
 }
 

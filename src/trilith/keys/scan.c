@@ -26,7 +26,10 @@ static int print_keys(const struct cli *cli, struct cursor *cursor)
         {}};
     struct records records = records_begin(cli->format, columns);
     for (const struct trilith_item *item; keys_next(cursor, &item);) {
-        if (!records_add(&records, cursor_item_json(cursor, item))) return TRILITH_ERROR;
+        const bool is_added = cli->format == CLI_FORMAT_RAW
+                                  ? records_print_raw_item(item)
+                                  : records_add(&records, cursor_item_json(cursor, item));
+        if (!is_added) return TRILITH_ERROR;
     }
     return records_end(&records, cursor_report(cursor));
 }
