@@ -486,6 +486,59 @@ paths:
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
+    post:
+      operationId: getVersionValues
+      tags: [versions]
+      summary: Returns the values of many lasting versions, and changes nothing
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [items]
+              properties:
+                items:
+                  type: array
+                  minItems: 1
+                  maxItems: 1000
+                  items:
+                    type: object
+                    required: [key, revision]
+                    properties:
+                      key: {type: string}
+                      key_encoding: {type: string, enum: [base64]}
+                      revision: {type: integer, format: int64, minimum: 1}
+      responses:
+        '200':
+          description: The items are in any order. Versions without a value of their own are left out.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items, count, complete]
+                properties:
+                  items:
+                    type: array
+                    items:
+                      type: object
+                      required: [key, value, encoding, revision]
+                      properties:
+                        key: {type: string}
+                        key_encoding: {type: string, enum: [base64]}
+                        value: {type: string}
+                        encoding: {type: string, enum: [utf-8, base64]}
+                        content_type: {type: string}
+                        revision: {type: integer, format: int64}
+                  count: {type: integer, format: int64}
+                  complete: {type: boolean, description: False if the node has stopped before it has tried all versions}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
     delete:
       operationId: purgePrefix
       tags: [versions]

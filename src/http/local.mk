@@ -80,6 +80,7 @@ libhttp_a_SOURCES += \
     src/http/kv/txn.c \
     src/http/kv/txn_parse.c src/http/kv/txn_parse.h \
     src/http/kv/version_rules.c \
+    src/http/kv/version_values.c \
     src/http/kv/versions.c \
     src/http/kv/watch.c \
     src/http/kv/watch_lines.c src/http/kv/watch_lines.h

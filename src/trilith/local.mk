@@ -74,6 +74,7 @@ libcli_a_SOURCES += src/trilith/export/export_versions.c src/trilith/export/expo
 libcli_a_SOURCES += src/trilith/versions/changes.c src/trilith/versions/indexes.c src/trilith/versions/indexes.h \
     src/trilith/versions/keep.c src/trilith/versions/key_history.c src/trilith/versions/key_history.h \
     src/trilith/versions/list.c src/trilith/versions/past_select.c src/trilith/versions/past_select.h \
+    src/trilith/versions/past_values.c src/trilith/versions/past_values.h \
     src/trilith/versions/past_state.c src/trilith/versions/past_state.h src/trilith/versions/purge.c \
     src/trilith/versions/releases.c src/trilith/versions/releases.h \
     src/trilith/versions/revert.c src/trilith/versions/rules.c src/trilith/versions/rules.h

@@ -28,6 +28,8 @@ void versions_key_serve(struct exchange *exchange);
 void kv_respond_row(struct exchange *exchange, const struct row_view *row);
 /* Serves a page of the indexes of versions, like a scan. */
 void scan_serve_indexes(struct exchange *exchange);
+/* Serves the values of many versions. */
+void versions_serve_values(struct exchange *exchange);
 /* Adds the members of an encoded index to a JSON object. Returns false if it does not decode. */
 bool versions_add_index(struct text *text, struct bytes value);
 

@@ -263,8 +263,10 @@ void versions_serve(struct exchange *exchange)
     struct query_param prefix = {.name = "prefix"};
     if (exchange->method == METHOD_GET) {
         if (check_request(exchange, NULL)) scan_serve_indexes(exchange);
+    } else if (exchange->method == METHOD_POST) {
+        if (check_request(exchange, NULL)) versions_serve_values(exchange);
     } else if (exchange->method != METHOD_DELETE) {
-        respond_method(exchange, "GET, DELETE");
+        respond_method(exchange, "GET, POST, DELETE");
     } else if (exchange_expect_query(exchange, &prefix, 1) &&
                check_request(exchange, prefix.value.count > 0
                                            ? http_check_key_bytes(prefix.value.count)

@@ -5,29 +5,21 @@
 #include <jansson.h>
 
 #include "../cluster/cluster.h"
-#include "../versions/past_state.h"
+#include "../versions/past_values.h"
 #include "export_file.h"
 #include "trilith/base/progress.h"
-
-static int export_key(struct export_file *file, const struct past_state *state,
-                      const struct past_key *key)
-{
-    [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
-    int code = past_state_read_value(state, key, &response);
-    if (code != TRILITH_OK) return code;
-    const struct trilith_item item = {(const char *)key->key, key->key_bytes,
-                                      (const char *)response.body, response.body_bytes,
-                                      .content_type = response.content_type};
-    return export_file_add(file, &item) ? TRILITH_OK : TRILITH_ERROR;
-}
 
 static int export_keys(struct export_file *file, const struct past_state *state)
 {
     struct progress progress = progress_begin(0, "export");
+    [[gnu::cleanup(past_values_clear)]] struct past_values values = {.state = state};
     int code = TRILITH_OK;
     for (uint32_t i = 0; i < state->keys_count && code == TRILITH_OK; i++) {
         if (state->keys[i].choice.verdict != PAST_PRESENT) continue;
-        code = export_key(file, state, &state->keys[i]);
+        struct trilith_item item;
+        code = past_values_read(&values, bytes_make(state->keys[i].key, state->keys[i].key_bytes),
+                                &item);
+        if (code == TRILITH_OK && !export_file_add(file, &item)) code = TRILITH_ERROR;
         /* A bar would be mixed with lines that go to the same terminal. */
         if (!file->output.is_stream) (void)progress_draw(&progress, i, state->keys_count);
     }

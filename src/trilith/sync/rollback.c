@@ -6,24 +6,22 @@
 #include "../common/report.h"
 #include "../keys/prefix.h"
 #include "../versions/indexes.h"
-#include "../versions/past_state.h"
+#include "../versions/past_values.h"
 #include "sync.h"
 #include "trilith/base/alloc.h"
 
 static int load_version(const struct sync_entries *entries, struct sync_entry *entry)
 {
-    const struct past_key key = {
-        entry->key->data, entry->key->count, {PAST_PRESENT, entry->revision}};
-    struct trilith_response response;
-    int code = past_state_read_value(entries->context, &key, &response);
-    if (code == TRILITH_OK) {
-        const char *type = response.content_type;
-        free(entry->content_type);
-        entry->value = buf_copy(bytes_make(response.body, response.body_bytes));
-        entry->content_type = xstrdup(type[0] != '\0' ? type : SYNC_NO_TYPE);
-    }
-    trilith_response_clear(&response);
-    return code;
+    struct past_values *values = (struct past_values *)entries->context;
+    struct trilith_item item;
+    int code = past_values_read(values, buf_bytes(entry->key), &item);
+    if (code != TRILITH_OK) return code;
+
+    const bool has_type = item.content_type != NULL && item.content_type[0] != '\0';
+    free(entry->content_type);
+    entry->value = buf_copy(bytes_make(item.value, item.value_bytes));
+    entry->content_type = xstrdup(has_type ? item.content_type : SYNC_NO_TYPE);
+    return TRILITH_OK;
 }
 
 /* Adds the keys of a checked state. A key whose past is unknown must not be deleted either, so it
@@ -134,8 +132,9 @@ static int make_plan(const struct cli *cli, struct sync_scope *scope, struct pas
     const struct trilith_range range = {.prefix = scope->prefix,
                                         .prefix_bytes = strlen(scope->prefix)};
     [[gnu::cleanup(past_state_clear)]] struct past_state state;
+    [[gnu::cleanup(past_values_clear)]] struct past_values values = {.state = &state};
     [[gnu::cleanup(sync_entries_clear)]] struct sync_entries entries = {
-        .prefix = scope->prefix, .load = load_version, .context = &state};
+        .prefix = scope->prefix, .load = load_version, .context = &values};
     int code = past_state_read(cli, &range, point, &state);
     if (code == TRILITH_OK && !drop_other_keys(&state, scope))
         code = report_exit(TRILITH_ERROR, "all keys of that state are excluded, or belong to inner "

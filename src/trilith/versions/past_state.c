@@ -253,19 +253,3 @@ int past_state_check(const struct past_state *state)
     }
     return code;
 }
-
-int past_state_read_value(const struct past_state *state, const struct past_key *key,
-                          struct trilith_response *out_response)
-{
-    const struct retry retry = retry_begin(state->cli->timeout_ms);
-    enum trilith_status status;
-    do {
-        status = trilith_get_version(state->cli->client, key->key, key->key_bytes,
-                                     key->choice.revision, out_response);
-    } while (retry_again(&retry, status, out_response));
-    if (status == TRILITH_OK) return TRILITH_OK;
-
-    /* A missing index means that the version is gone, and not that the key was absent. */
-    return cli_report(out_response, status == TRILITH_NOT_FOUND ? TRILITH_ERROR : status,
-                      past_key_text(key).text);
-}

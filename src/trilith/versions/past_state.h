@@ -43,10 +43,6 @@ void past_state_clear(struct past_state *state);
  * --skip-expiring and --skip-lost allow. Skipped keys are named in a warning. */
 int past_state_check(const struct past_state *state);
 
-/* Reads the value and the content type of a present key. The caller always clears the response. */
-int past_state_read_value(const struct past_state *state, const struct past_key *key,
-                          struct trilith_response *out_response);
-
 /* Checks that the rule and its horizon still include the point. */
 int past_state_confirm(const struct past_state *state);
 
