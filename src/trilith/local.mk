@@ -87,8 +87,7 @@ libcli_a_SOURCES += src/trilith/sync/entries.c src/trilith/sync/entries.h src/tr
     src/trilith/sync/sync.c src/trilith/sync/sync.h
 libcli_a_SOURCES += src/trilith/keys/du.c src/trilith/keys/position.c src/trilith/keys/position.h \
     src/trilith/keys/prefix.c src/trilith/keys/prefix.h
-libcli_a_SOURCES += src/trilith/fleet/host_keys.c src/trilith/fleet/host_keys.h \
-    src/trilith/fleet/hosts.c src/trilith/fleet/hosts.h src/trilith/fleet/reporter.c \
+libcli_a_SOURCES += src/trilith/fleet/hosts.c src/trilith/fleet/hosts.h src/trilith/fleet/reporter.c \
     src/trilith/fleet/reporter.h src/trilith/fleet/wait.c src/trilith/fleet/wait.h
 libcli_a_SOURCES += src/trilith/deliver/feed.c src/trilith/deliver/feed.h src/trilith/deliver/hook.c \
     src/trilith/deliver/hook.h src/trilith/deliver/mirror.h src/trilith/deliver/mirror_apply.c \

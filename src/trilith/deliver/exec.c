@@ -107,7 +107,7 @@ static int read_prefix(const struct cli *cli, const char *prefix,
     if (!has_position) cursor.options.consistency = cli->options->consistency;
 
     for (struct prefix_item item; prefix_next(&cursor, &item);) {
-        if (prefix_is_unfinished(&item)) {
+        if (prefix_is_unfinished(item.name, item.value)) {
             environment->unfinished = prefix;
             return TRILITH_OK;
         }

@@ -8,8 +8,8 @@
 
 #include "../archive/pipeline.h"
 #include "../common/report.h"
-#include "../fleet/host_keys.h"
 #include "../load/leaders.h"
+#include "trilith/diagnosis/host_keys.h"
 #include "trilith/client/client_credentials.h"
 
 /* This pause is short, because the client pauses between its attempts too. */

@@ -4,8 +4,8 @@
 
 #include <limits.h>
 
-#include "../fleet/host_keys.h"
 #include "trilith/base/alloc.h"
+#include "trilith/diagnosis/host_keys.h"
 
 static json_t *create_table(void)
 {
@@ -116,7 +116,7 @@ static bool set_key(struct tree *tree, const struct prefix_item *item)
 void tree_add(struct tree *tree, const struct prefix_item *item)
 {
     if (prefix_is_marker(item->name)) {
-        set_member(tree->unfinished, item->name, prefix_is_unfinished(item));
+        set_member(tree->unfinished, item->name, prefix_is_unfinished(item->name, item->value));
     } else {
         (void)set_key(tree, item);
     }

@@ -16,11 +16,11 @@
 
 #include "../common/report.h"
 #include "../keys/prefix.h"
-#include "host_keys.h"
 #include "trilith/base/alloc.h"
 #include "trilith/base/clock.h"
 #include "trilith/base/hash.h"
 #include "trilith/base/utf8.h"
+#include "trilith/diagnosis/host_keys.h"
 
 constexpr uint32_t LIVE_TTL_S = 60;
 /* All hosts renew at the same multiples of these periods on their wall clocks. Their writes then

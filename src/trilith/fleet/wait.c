@@ -19,14 +19,6 @@ constexpr uint32_t RECORD_DELAY_MS = 1000;
 constexpr uint32_t PROGRESS_MS = 1000;
 constexpr uint32_t NAMED_HOSTS_MAX = 10;
 
-enum verdict {
-    VERDICT_PENDING,
-    VERDICT_DELIVERED,
-    VERDICT_REJECTED,
-    VERDICT_NO_HOSTS,
-    VERDICT_ROLLED_BACK,
-};
-
 struct waiting {
     struct hosts hosts;
     uint64_t release_number;
@@ -37,22 +29,12 @@ struct waiting {
     struct strbuf rollback; /* the description of a later rollback, or empty */
 };
 
-static uint32_t count_live(const struct hosts *hosts)
+/* Returns the state of the rollout, but no success while the present states are too new. */
+static enum rollout_state judge(const struct waiting *waiting)
 {
-    uint32_t count = 0;
-    for (uint32_t i = 0; i < hosts->count; i++) count += hosts->all[i].is_live;
-    return count;
-}
-
-static enum verdict judge(const struct waiting *waiting)
-{
-    const struct hosts *hosts = &waiting->hosts;
-    if (waiting->rollback.count > 0) return VERDICT_ROLLED_BACK;
-    if (hosts->counts[HOST_REJECTED] > 0) return VERDICT_REJECTED;
-    if (count_live(hosts) == 0) return VERDICT_NO_HOSTS;
-    bool is_delivered = hosts->counts[HOST_APPLIED] == count_live(hosts) &&
-                        clock_monotonic_ms() >= waiting->settled_ms;
-    return is_delivered ? VERDICT_DELIVERED : VERDICT_PENDING;
+    const enum rollout_state state = waiting->hosts.rollout.state;
+    bool is_early = state == ROLLOUT_DELIVERED && clock_monotonic_ms() < waiting->settled_ms;
+    return is_early ? ROLLOUT_PENDING : state;
 }
 
 /* ---- reading ---- */
@@ -78,13 +60,13 @@ static enum trilith_status find_rollback(struct waiting *waiting)
 
 /* Reads the hosts. Before any verdict, it checks that the states that it has judged by are still
  * the present ones, and that they do not come from a rollback. */
-static enum trilith_status poll_hosts(struct waiting *waiting, enum verdict *out_verdict)
+static enum trilith_status poll_hosts(struct waiting *waiting, enum rollout_state *out_verdict)
 {
-    *out_verdict = VERDICT_PENDING;
+    *out_verdict = ROLLOUT_PENDING;
     enum trilith_status status = hosts_read(&waiting->hosts);
     if (status != TRILITH_OK) return status;
-    const enum verdict verdict = judge(waiting);
-    if (verdict == VERDICT_PENDING && clock_monotonic_ms() < waiting->refreshed_ms + REFRESH_MS)
+    const enum rollout_state verdict = judge(waiting);
+    if (verdict == ROLLOUT_PENDING && clock_monotonic_ms() < waiting->refreshed_ms + REFRESH_MS)
         return TRILITH_OK;
 
     bool has_changed;
@@ -94,11 +76,7 @@ static enum trilith_status poll_hosts(struct waiting *waiting, enum verdict *out
     if (status == TRILITH_OK) status = find_rollback(waiting);
     if (status != TRILITH_OK) return status;
 
-    if (waiting->rollback.count > 0) {
-        *out_verdict = VERDICT_ROLLED_BACK;
-    } else if (!has_changed) {
-        *out_verdict = verdict;
-    }
+    if (waiting->rollback.count == 0 && !has_changed) *out_verdict = verdict;
     return TRILITH_OK;
 }
 
@@ -107,7 +85,8 @@ static enum trilith_status poll_hosts(struct waiting *waiting, enum verdict *out
 static void print_progress(struct waiting *waiting)
 {
     const struct hosts *hosts = &waiting->hosts;
-    const uint32_t count = hosts->counts[HOST_APPLIED], live_count = count_live(hosts);
+    const uint32_t count = hosts->rollout.counts[HOST_APPLIED],
+                   live_count = hosts->rollout.live_count;
     if (count == waiting->printed_count || count == live_count ||
         clock_monotonic_ms() < waiting->printed_ms + PROGRESS_MS)
         return;
@@ -121,10 +100,11 @@ static void print_progress(struct waiting *waiting)
 static void print_hosts(const struct hosts *hosts, enum host_state state, const char *words)
 {
     uint32_t count = 0;
-    for (const struct host *host = hosts->all; host < hosts->all + hosts->count; host++) {
+    for (uint32_t i = 0; i < hosts->rollout.count; i++) {
+        const struct host *host = &hosts->rollout.all[i];
         if (host->state != state || count++ >= NAMED_HOSTS_MAX) continue;
         report_note("%s (%s, wave %" PRIu32 ") %s%s%s", host_name(host),
-                    cli_json_text(host->report, "directory"), host->wave, words,
+                    host->directory != NULL ? host->directory : "-", host->wave, words,
                     host->reason.count > 0 ? ": " : "",
                     host->reason.count > 0 ? (const char *)host->reason.data : "");
     }
@@ -135,29 +115,32 @@ static void print_hosts(const struct hosts *hosts, enum host_state state, const 
 }
 
 /* Prints the verdict, and returns the exit code. */
-static int conclude(const struct waiting *waiting, enum verdict verdict)
+static int conclude(const struct waiting *waiting, enum rollout_state verdict)
 {
     const struct hosts *hosts = &waiting->hosts;
-    const uint32_t count = hosts->counts[HOST_APPLIED], live_count = count_live(hosts);
+    const uint32_t count = hosts->rollout.counts[HOST_APPLIED],
+                   live_count = hosts->rollout.live_count;
     print_hosts(hosts, HOST_SILENT, "is silent");
+    if (waiting->rollback.count > 0) {
+        return report_exit(TRILITH_ERROR, "%s was rolled back meanwhile, in %s", hosts->prefix,
+                           (const char *)waiting->rollback.data);
+    }
+
     switch (verdict) {
-    case VERDICT_DELIVERED:
+    case ROLLOUT_DELIVERED:
         report_line("%" PRIu32 " host%s applied it.", count, count == 1 ? " has" : "s have");
         return TRILITH_OK;
-    case VERDICT_REJECTED:
+    case ROLLOUT_REJECTED:
         print_hosts(hosts, HOST_REJECTED, "has rejected it");
         return report_exit(
             TRILITH_ERROR,
             "the release is rejected, but stays in %s; sync a fix, or run `trilith rollback %s%s`",
             hosts->prefix, hosts->prefix, strcmp(report_verb(), "sync") == 0 ? "" : " --to NUMBER");
-    case VERDICT_NO_HOSTS:
+    case ROLLOUT_NO_HOSTS:
         return report_exit(TRILITH_ERROR,
                            "no host of %s is live; only a mirror with --wave reports",
                            hosts->prefix);
-    case VERDICT_ROLLED_BACK:
-        return report_exit(TRILITH_ERROR, "%s was rolled back meanwhile, in %s", hosts->prefix,
-                           (const char *)waiting->rollback.data);
-    case VERDICT_PENDING:
+    default:
         break;
     }
 
@@ -173,8 +156,9 @@ static void add_fields(const struct hosts *hosts, bool is_delivered, json_t *res
 {
     json_t *counts = json_object(), *unapplied = json_array();
     for (enum host_state state = 0; state < HOST_STATES_COUNT; state++)
-        cli_json_put_number(counts, host_state_names[state], hosts->counts[state]);
-    for (const struct host *host = hosts->all; host < hosts->all + hosts->count; host++) {
+        cli_json_put_number(counts, host_state_names[state], hosts->rollout.counts[state]);
+    for (uint32_t i = 0; i < hosts->rollout.count; i++) {
+        const struct host *host = &hosts->rollout.all[i];
         if (host->state != HOST_APPLIED) (void)json_array_append_new(unapplied, host_json(host));
     }
     cli_json_put(result, "delivered", json_boolean(is_delivered));
@@ -190,13 +174,14 @@ int fleet_wait(const struct cli *cli, const char *prefix, uint64_t release_numbe
                               .release_number = release_number,
                               .refreshed_ms = began_ms,
                               .printed_count = UINT32_MAX};
-    enum verdict verdict;
+    enum rollout_state verdict;
     enum trilith_status status;
     for (;;) {
         status = poll_hosts(&waiting, &verdict);
         const uint64_t now_ms = clock_monotonic_ms();
         bool may_continue = status == TRILITH_OK || status == TRILITH_UNAVAILABLE;
-        if (verdict != VERDICT_PENDING || !may_continue || now_ms >= end_ms) break;
+        bool has_ended = verdict != ROLLOUT_PENDING || waiting.rollback.count > 0;
+        if (has_ended || !may_continue || now_ms >= end_ms) break;
 
         if (status == TRILITH_OK) print_progress(&waiting);
         uint64_t pause_ms = TL_MIN(TL_MAX((now_ms - began_ms) / 8, PAUSE_MS_MIN), PAUSE_MS_MAX);
@@ -209,8 +194,8 @@ int fleet_wait(const struct cli *cli, const char *prefix, uint64_t release_numbe
                                                   "the keys are written, but the hosts' reports "
                                                   "cannot be read: %s",
                                                   waiting.hosts.response.message);
-    if (verdict == VERDICT_REJECTED || verdict == VERDICT_DELIVERED)
-        release_mark(cli, prefix, release_number, verdict == VERDICT_REJECTED);
+    if (verdict == ROLLOUT_REJECTED || verdict == ROLLOUT_DELIVERED)
+        release_mark(cli, prefix, release_number, verdict == ROLLOUT_REJECTED);
     add_fields(&waiting.hosts, code == TRILITH_OK, result);
     hosts_clear(&waiting.hosts);
     strbuf_clear(&waiting.rollback);

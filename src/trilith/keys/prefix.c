@@ -19,18 +19,6 @@ bool prefix_check(const char *prefix)
                         prefix, prefix, prefix);
 }
 
-bool prefix_is_marker(struct bytes name)
-{
-    const uint8_t *slash = name.count > 0 ? memrchr(name.data, '/', name.count) : NULL;
-    if (slash != NULL) name = bytes_skip(name, (size_t)(slash + 1 - name.data));
-    return bytes_equal(name, bytes_of(PREFIX_MARKER));
-}
-
-bool prefix_is_unfinished(const struct prefix_item *item)
-{
-    return prefix_is_marker(item->name) && bytes_equal(item->value, bytes_of(PREFIX_UNFINISHED));
-}
-
 const char *prefix_check_path(struct bytes name)
 {
     if (name.count == 0 || name.data[name.count - 1] == '/') return "it ends with a slash";

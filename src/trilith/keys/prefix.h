@@ -11,11 +11,10 @@
 #define TRILITH_PREFIX_H
 
 #include "../common/cursor.h"
+#include "trilith/diagnosis/host_keys.h"
 
 #define PREFIX_EXECUTABLE_TYPE "application/x-executable" /* the content type of such a file */
-#define PREFIX_MARKER ".trilith-sync"                     /* the last part of a marker's key */
-#define PREFIX_UNFINISHED "unfinished"
-#define PREFIX_LEVELS_MAX 64u /* the most folders above a file */
+#define PREFIX_LEVELS_MAX 64u                             /* the most folders above a file */
 #define PREFIX_EMPTY_FORMAT \
     "%s has no keys, or only keys that expire; check the prefix, or pass --allow-empty"
 
@@ -32,12 +31,6 @@ struct prefix_item {
 /* Checks that a prefix is not empty, and ends with a slash. Returns false after it has printed an
  * error. */
 bool prefix_check(const char *prefix);
-
-/* Returns whether a name is that of the prefix's marker, or of the marker of a longer prefix. */
-bool prefix_is_marker(struct bytes name);
-
-/* Returns whether the item is a marker that shows a half-written state. */
-bool prefix_is_unfinished(const struct prefix_item *item);
 
 /* Returns why a name is no plain relative path that a mirror can write, or NULL. */
 const char *prefix_check_path(struct bytes name);

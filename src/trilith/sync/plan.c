@@ -157,7 +157,7 @@ static bool merge_key(struct merge *merge, struct buf *key, const struct prefix_
 static void merge_marker(struct merge *merge, struct buf *key, const struct prefix_item *item)
 {
     struct sync_plan *plan = merge->plan;
-    const bool is_unfinished = prefix_is_unfinished(item);
+    const bool is_unfinished = prefix_is_unfinished(item->name, item->value);
     if (!is_unfinished && item->name.count > strlen(PREFIX_MARKER)) {
         const struct bytes inner = bytes_make(key->data, key->count - strlen(PREFIX_MARKER));
         merge->has_new_owner |=

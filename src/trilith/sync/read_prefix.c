@@ -13,7 +13,7 @@
 static bool add_item(struct sync_entries *entries, const struct cli *cli, const char *source,
                      const struct prefix_item *item)
 {
-    if (prefix_is_unfinished(item))
+    if (prefix_is_unfinished(item->name, item->value))
         return report_error("a sync of %s is unfinished; wait for it, or repeat it", source);
     if (prefix_is_marker(item->name)) return true;
     bool is_left =
@@ -57,7 +57,7 @@ static int check_accepted(const struct cli *cli, const char *source)
     [[gnu::cleanup(hosts_clear)]] struct hosts hosts = {.cli = cli, .prefix = source};
     enum trilith_status status = hosts_read(&hosts);
     if (status != TRILITH_OK) return cli_report(&hosts.response, status, report_verb());
-    if (hosts.counts[HOST_REJECTED] == 0) return TRILITH_OK;
+    if (hosts.rollout.state != ROLLOUT_REJECTED) return TRILITH_OK;
     return report_exit(
         TRILITH_ERROR,
         "a host has rejected the state of %s, so it is not copied; see `trilith hosts %s`", source,

@@ -1,6 +1,6 @@
 /* host_keys.c - see host_keys.h. */
 
-#include "host_keys.h"
+#include "trilith/diagnosis/host_keys.h"
 
 #include <inttypes.h>
 
@@ -10,6 +10,20 @@
 
 static const char *const kind_names[] = {
     [HOST_KEY_LIVE] = "live", [HOST_KEY_REJECTED] = "rejected", [HOST_KEY_REPORT] = "report"};
+
+/* ---- states ---- */
+
+bool prefix_is_marker(struct bytes name)
+{
+    const uint8_t *slash = name.count > 0 ? memrchr(name.data, '/', name.count) : NULL;
+    if (slash != NULL) name = bytes_skip(name, (size_t)(slash + 1 - name.data));
+    return bytes_equal(name, bytes_of(PREFIX_MARKER));
+}
+
+bool prefix_is_unfinished(struct bytes name, struct bytes value)
+{
+    return prefix_is_marker(name) && bytes_equal(value, bytes_of(PREFIX_UNFINISHED));
+}
 
 uint64_t state_digest_term(struct bytes name, uint64_t revision)
 {

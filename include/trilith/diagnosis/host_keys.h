@@ -13,8 +13,8 @@
  * Thread:     pure.
  */
 
-#ifndef TRILITH_HOST_KEYS_H
-#define TRILITH_HOST_KEYS_H
+#ifndef TL_DIAGNOSIS_HOST_KEYS_H
+#define TL_DIAGNOSIS_HOST_KEYS_H
 
 #include "trilith/base/strbuf.h"
 #include "trilith/wire/token.h"
@@ -23,6 +23,14 @@
 #define HOSTS_DELIMITER ":"
 
 constexpr uint32_t WAVES_MAX = 99;
+
+#define PREFIX_MARKER ".trilith-sync"  /* the last part of a marker's key */
+#define PREFIX_UNFINISHED "unfinished" /* the value with which a sync in steps leaves it */
+
+/* Returns whether a name is that of the prefix's marker, or of the marker of a longer prefix. */
+bool prefix_is_marker(struct bytes name);
+/* Returns whether a key is a marker that shows a half-written state. */
+bool prefix_is_unfinished(struct bytes name, struct bytes value);
 
 /* The digest of a state is STATE_DIGEST_EMPTY plus the terms of all its keys except the markers. */
 constexpr uint64_t STATE_DIGEST_NONE = 0;
