@@ -392,6 +392,49 @@ paths:
         '503': {$ref: '#/components/responses/Retry'}
         '507': {$ref: '#/components/responses/Error'}
 
+  /v1/hosts:
+    get:
+      operationId: listHosts
+      tags: [values]
+      summary: Returns the hosts of a prefix and of the prefixes within it, as `trilith hosts` judges them; see docs/delivery.md
+      description: The status is 400 if there are more than 10,000 hosts.
+      parameters:
+        - {name: prefix, in: query, description: The token must be able to read all keys with this prefix, schema: {type: string}}
+      responses:
+        '200':
+          description: The hosts are sorted by prefix, wave and name
+          content:
+            application/json:
+              schema:
+                type: object
+                additionalProperties: false
+                required: [state, unfinished, live, hosts]
+                properties:
+                  state: {type: string, enum: [pending, delivered, rejected, no_hosts]}
+                  unfinished: {type: boolean, description: True while a sync in steps has written only a part of its changes}
+                  live: {type: integer, description: The number of live hosts}
+                  hosts:
+                    type: array
+                    items:
+                      type: object
+                      additionalProperties: false
+                      required: [host, directory, prefix, wave, state, reason]
+                      properties:
+                        host: {type: string}
+                        directory: {type: string, nullable: true}
+                        prefix: {type: string}
+                        wave: {type: integer}
+                        state: {type: string, enum: [applied, rejected, waiting, behind, silent]}
+                        reason: {type: string, nullable: true}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '410': {$ref: '#/components/responses/Error'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+
   /v1/version-rules:
     get:
       operationId: listVersionRules

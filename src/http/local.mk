@@ -72,6 +72,7 @@ libhttp_a_SOURCES += \
 libhttp_a_SOURCES += \
     src/http/kv/checkpoint.c \
     src/http/kv/delete_range.c \
+    src/http/kv/hosts.c \
     src/http/kv/kv.c src/http/kv/kv.h \
     src/http/kv/leases.c \
     src/http/kv/merge.c src/http/kv/merge.h \

@@ -1,7 +1,7 @@
 /* kv.h - the key/value API under /v1.
  *
- * Role:       Serves keys, scans, transactions, watches, checkpoints, leases and versions. Each
- *             handler responds now or later.
+ * Role:       Serves keys, scans, transactions, watches, checkpoints, leases, versions and hosts.
+ *             Each handler responds now or later.
  * Thread:     the loop thread.
  */
 
@@ -16,6 +16,7 @@ void delete_range_serve(struct exchange *exchange);
 void txn_serve(struct exchange *exchange);
 void watch_serve(struct exchange *exchange);
 void checkpoint_serve(struct exchange *exchange);
+void hosts_serve(struct exchange *exchange);
 #define LEASES_PREFIX "/v1/leases/"
 void leases_serve(struct exchange *exchange);
 void lease_serve(struct exchange *exchange);

@@ -57,6 +57,7 @@ static const struct route routes[] = {
     {"/v1/version-rules", false, FAMILY_VERSIONS, NEED_KEYS_OR_ADMIN, version_rules_serve},
     {"/v1/versions", false, FAMILY_VERSIONS, NEED_KEYS_OR_ADMIN, versions_serve},
     {VERSIONS_PREFIX, true, FAMILY_VERSIONS, NEED_KEYS_OR_ADMIN, versions_key_serve},
+    {"/v1/hosts", false, FAMILY_SCAN, NEED_KEYS, hosts_serve},
     {"/v3/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
     {"/v3beta/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
     {"/v3alpha/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},

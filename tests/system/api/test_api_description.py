@@ -81,6 +81,7 @@ OTHER_FAULTS = ", ".join(
 ETCD_ROUTES = ("/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")
 # The documented HTTP statuses that the test cannot cause, as (status, reason, operations).
 STATUSES_NOT_TRIED = (
+    ("410", "the history would have to pass the first page of the hosts", "get /v1/hosts"),
     ("413", "the range would need 30,000 keys, as in test_atomic_deletion.py", "delete /v1/kv"),
     (
         "404",
@@ -91,7 +92,7 @@ STATUSES_NOT_TRIED = (
         "429",
         "thousands of requests would have to wait at the node at this moment",
         "get /v1/kv/{key}, head /v1/kv/{key}, get /v1/kv, get /v1/watch, post /v1/checkpoints, "
-        "get /v1/leases, "
+        "get /v1/leases, get /v1/hosts, "
         "get /v1/leases/{lease}, get /keys/{key}, get /key-value-store/{key}, get /kvs, "
         "get /kvs/get_number_of_keys, put /kvs/view_update, "
         "get /key-value-store-shard/shard-id-key-count/{id}, put /key-value-store-view, "
@@ -381,6 +382,14 @@ def operations(cluster, secured, isolated):
             ask(410, "/v1/watch?since=1@0123456789abcdef"),
             ask(414, "/v1/watch?key=" + long_key),
             ask(503, "/v1/watch", at=unformed),
+        ],
+        "get /v1/hosts": [
+            lambda: one.put(".trilith/hosts/cfg/%7B.hosts%7Dlive-2-0:web1", ""),
+            ask(200, "/v1/hosts?prefix=cfg/"),
+            ask(200, "/v1/hosts", at=sharded),
+            ask(400, "/v1/hosts?at=1"),
+            ask(414, "/v1/hosts?prefix=" + long_key),
+            ask(503, "/v1/hosts", at=unformed),
         ],
         "post /v1/checkpoints": [
             ask(201, "/v1/checkpoints"),

@@ -75,6 +75,10 @@ ROUTES = {
         (("GET", "/v1/versions/secret"), [KEY]),
         (("GET", "/v1/versions/secret?revision={revision}"), [KEY]),
     ],
+    "hosts_serve": [
+        (("GET", "/v1/hosts?prefix=sec/"), []),
+        (("GET", "/v1/hosts?prefix=audited/"), [{"prefix": ".trilith/hosts/audited/"}]),
+    ],
     "keys_serve": [(("GET", "/keys/secret"), [KEY])],
     "key_value_store_serve": [(("GET", "/key-value-store/secret"), [KEY])],
     "kvs_serve": [(("GET", "/kvs?key=secret"), [KEY])],
@@ -151,7 +155,8 @@ def new_lines(node):
 @pytest.fixture(scope="module")
 def node():
     """Returns a secured node with an audited value, its versions, and an elected leader."""
-    with Cluster(1, options=AUDIT, secured=True) as cluster:
+    options = (*AUDIT, "--audit-reads", ".trilith/hosts/audited/")
+    with Cluster(1, options=options, secured=True) as cluster:
         node = cluster.nodes[0]
         expect(node.request("PUT", "/v1/version-rules?prefix=sec&count=3"), 200)
         node.revision = expect(node.put("secret", json.dumps([VALUE]), JSON), 201).revision

@@ -124,6 +124,7 @@ static const struct sample {
     {"/v1/version-rules", "/v1/version-rules?prefix=k", "PUT", "", NULL},
     {"/v1/versions", "/v1/versions?prefix=k", "DELETE", "", NULL},
     {"/v1/versions/", "/v1/versions/k", "DELETE", "", NULL},
+    {"/v1/hosts", "/v1/hosts?prefix=k", "POST", "", NULL},
     {"/v1/txn", "/v1/txn", "POST", "", "{\"then\":[{\"op\":\"delete\",\"key\":\"k\"}]}"},
     {"/keys/", "/keys/k", "POST", "Content-Type: application/json\r\n",
      "{\"type\":\"PUT\",\"value\":[\"v\"]}"},
