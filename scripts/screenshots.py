@@ -4,11 +4,14 @@
 import os
 import subprocess
 import sys
+import tempfile
 import time
+from pathlib import Path
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
 from lib.browser import Browser
 from lib.cluster import ROOT, Cluster, Node, program
+from lib.releases import Site
 from lib.standalone import prepare
 
 FIRST_PORT = 8080  # The screenshots show the same ports that scripts/lab uses.
@@ -91,11 +94,37 @@ def capture_large(browser):
             save(browser, "dashboard-large.png", "#charts")
 
 
+def capture_releases(browser):
+    """Takes a screenshot of a rollout that the canaries have stopped. The reports of real mirrors
+    would all have this machine's name, so they are written as keys."""
+    with Lab(3) as cluster, tempfile.TemporaryDirectory() as directory:
+        site = Site(cluster, "cfg/", Path(directory))
+        site.keep_versions()
+        site.sync("0e7c2d4 Serve blue")
+        site.sync("a41f9b7 Serve green")
+        green = site.digest()
+        site.sync("5d0c3e1 Serve red")
+        reason = "the command has failed with exit code 1"
+        site.report(["canary1", "canary2"], 1, green, rejected=site.digest(), rejection=reason)
+        site.report([f"web{number}" for number in range(1, 9)], 2, green)
+        site.report([f"edge{number}" for number in range(1, 118)], 3, green)
+        site.report(["edge118", "edge119", "edge120"], 3, None)
+        site.sync("5d0c3e1 Serve red", "--wait", code=1)
+
+        browser.open(f"http://{cluster.nodes[0].address}/ui/#releases")
+        browser.wait("#summary.good")
+        browser.wait("#releases", "Stopped", "rollback --to 2")
+        save(browser, "dashboard-releases.png", "#releases")
+
+
+CAPTURES = capture_overview, capture_partition, capture_shards, capture_large, capture_releases
+
+
 def main():
     prepare("browser", "pngquant", memory_gib=6)
     with Browser() as browser:
         browser.set_scheme("light")
-        for capture in (capture_overview, capture_partition, capture_shards, capture_large):
+        for capture in CAPTURES:
             capture(browser)
             browser.open("about:blank")
 

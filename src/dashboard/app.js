@@ -20,6 +20,7 @@ import {DATA_GROUP, describeCluster} from "./model.js";
 import * as nodes from "./nodes.js";
 import {hasUnsavedText} from "./opened.js";
 import * as raft from "./raft.js";
+import * as releases from "./releases/view.js";
 import {setRights} from "./rights.js";
 import * as shards from "./shards.js";
 import {showSummary} from "./summary.js";
@@ -35,6 +36,7 @@ const VIEWS = new Map([
     ["shards", [shards.showShards]],
     ["events", [events.showEvents]],
     ["keys", [keys.showKeys]],
+    ["releases", [releases.showReleases]],
     ["faults", [faults.showFaults, raft.showRaft]],
 ]);
 
@@ -169,6 +171,7 @@ function navigate() {
     state.view = VIEWS.has(view) ? view : "overview";
     state.group = Number(group ?? DATA_GROUP);
     if (state.view === "keys") keys.navigateKeys(query);
+    if (state.view === "releases") releases.navigateReleases(query);
     if (state.cluster !== null) {
         trackGroup(state);
         loadDetails();

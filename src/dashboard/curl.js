@@ -15,6 +15,13 @@ function printfFormat(raw) {
     );
 }
 
+/** Returns a raw string, which has no zero byte and no final newline, as one word of a command.
+ * @type {(raw: string) => string} */
+export function shellWord(raw) {
+    if (/^[\w./:@-]+$/.test(raw)) return raw;
+    return isPlainText(raw) ? quoted(textOf(raw)) : `"$(printf ${quoted(printfFormat(raw))})"`;
+}
+
 /* `body` is a raw string. The command takes the token from the environment, so that it can be
  * shared. */
 export function curlCommand({url, method, headers = {}, body, needsToken}) {

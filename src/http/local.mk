@@ -151,6 +151,8 @@ ui_files = src/dashboard/index.html src/dashboard/style.css src/dashboard/icon.s
     src/dashboard/focus.js src/dashboard/folder.js src/dashboard/nodes.js src/dashboard/opened.js src/dashboard/rights.js \
     src/dashboard/versions/diff.js src/dashboard/versions/list.js src/dashboard/versions/revert.js \
     src/dashboard/raft.js src/dashboard/shards.js src/dashboard/summary.js
+ui_files += src/dashboard/releases/hosts.js src/dashboard/releases/reads.js src/dashboard/releases/rollback.js \
+    src/dashboard/releases/style.css src/dashboard/releases/view.js
 src/http/ui_files.inc: $(ui_files) $(CHART_JS_DIR)/chart.min.js src/http/local.mk
 	$(AM_V_GEN)$(MKDIR_P) $(@D)/ui_files && { \
 	    array() { printf 'static const uint8_t %s[] = {\n#embed "%s"\n};\n' "$$@"; }; \

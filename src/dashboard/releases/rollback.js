@@ -1,0 +1,128 @@
+/* rollback.js - shows the command that returns a prefix to an earlier release, for copying. */
+
+import {revealed} from "../bytes.js";
+import {shellWord} from "../curl.js";
+import {$, html, say, update} from "../dom.js";
+
+/**
+ * @typedef {import("./reads.js").Release} Release
+ * @typedef {import("./reads.js").History} History
+ * @typedef {{prefix: string, history: ?History, address: string}} Subject
+ */
+
+/** @type {Subject} */
+let subject = {prefix: "", history: null, address: ""};
+/** @type {?number} The number of the release that the command returns to. */
+let target = null;
+let isChosen = false; // True if the user has chosen the target.
+
+export const rollbackCard = html(
+    "div",
+    {id: "rollback", class: "card"},
+    html("h2", {}, "Roll back"),
+    html(
+        "div",
+        {id: "rollback-form"},
+        html("label", {class: "inline"}, "To", html("select", {id: "rollback-to"})),
+        html("button", {id: "rollback-copy", type: "button", onclick: copy}, "Copy"),
+        html("pre", {id: "rollback-command", class: "bytes"}),
+    ),
+    html("p", {id: "rollback-note", class: "note"}),
+    html("p", {id: "rollback-copied", role: "status"}),
+);
+
+/* The clipboard is available only with HTTPS and on loopback. */
+async function copy() {
+    isChosen = true;
+    try {
+        await navigator.clipboard.writeText($("rollback-command").textContent);
+        say($("rollback-copied"), "note", "The command is in the clipboard.");
+    } catch {
+        getSelection()?.selectAllChildren($("rollback-command"));
+        say($("rollback-copied"), "note", "Copy the selected command.");
+    }
+}
+
+/** Returns a command for the cluster of this page. An endpoint cannot have the path of a proxy.
+ * @type {(verb: string, options: string) => string} */
+function commandOf(verb, options) {
+    const {prefix, address} = subject;
+    const endpoint = location.pathname === "/ui/" ? location.origin : address;
+    const operand = `${prefix.startsWith("-") ? "-- " : ""}${shellWord(prefix)}`;
+    return `trilith -e ${shellWord(endpoint)} ${verb} ${options} ${operand}`;
+}
+
+/** Suggests the newest release before the last sync that was not rejected. The command names its
+ * number, so it does the same after a further sync.
+ * @type {(releases: Release[]) => Release | undefined} */
+function suggest(releases) {
+    const lastSync = releases.findIndex(release => !release.rollback);
+    return releases.slice(lastSync + 1).find(release => !release.rejected);
+}
+
+/** Returns why no command would work, or null.
+ * @type {(history: History) => ?(string | Element)[]} */
+function obstacleOf({releases, rule}) {
+    if (releases === null || releases.length < 2) return ["There is no earlier release."];
+    if (rule !== null) return null;
+    return [
+        "No rule keeps this prefix's versions. To be able to undo later releases, run ",
+        html("code", {class: "bytes"}, commandOf("versions keep", "--count 20")),
+    ];
+}
+
+/** @type {(history: History, release?: Release) => string} */
+function noteOf({rule}, release) {
+    if (release !== undefined && release.time_us < (rule?.horizon_us ?? 0)) {
+        return "This release is older than the kept versions, so the command may be refused.";
+    }
+    return "The command lists its changes, and asks first. It needs the right to write the prefix.";
+}
+
+/** @type {(release: Release) => Element} */
+function optionOf({number, rejected, message}) {
+    const text = `Release ${number}${rejected ? " (rejected)" : ""}`;
+    return html("option", {key: number, value: number}, text, message && `: ${revealed(message)}`);
+}
+
+function draw() {
+    const {history} = subject;
+    rollbackCard.hidden = !history?.releases?.length;
+    if (!history?.releases) return;
+    const obstacle = obstacleOf(history);
+    $("rollback-form").hidden = obstacle !== null;
+
+    // The command must not change while the user reaches for it.
+    const isHeld = isChosen || (target !== null && rollbackCard.matches(":hover, :focus-within"));
+    if (!isHeld) target = suggest(history.releases)?.number ?? null;
+    const release = history.releases.find(({number}) => number === target);
+    update(
+        $("rollback-to"),
+        release === undefined && html("option", {value: ""}, "Choose a release"),
+        history.releases.filter((each, at) => at > 0 || each === release).map(optionOf),
+    );
+    const value = String(release?.number ?? "");
+    if ($("rollback-to").value !== value) $("rollback-to").value = value;
+
+    $("rollback-copy").disabled = $("rollback-command").hidden = release === undefined;
+    update($("rollback-command"), release && commandOf("rollback", `--to ${release.number}`));
+    update($("rollback-note"), obstacle ?? noteOf(history, release));
+}
+
+/** @type {(shown: Subject) => void} */
+export function showRollback(shown) {
+    if (shown.prefix !== subject.prefix) {
+        target = null;
+        isChosen = false;
+        update($("rollback-copied"));
+    }
+    subject = shown;
+    draw();
+}
+
+rollbackCard.addEventListener("change", () => {
+    target = Number($("rollback-to").value);
+    isChosen = true;
+    update($("rollback-copied"));
+    draw();
+});
