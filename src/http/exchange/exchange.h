@@ -644,6 +644,8 @@ uint32_t http_data_groups_count(struct http_server *server);
 /* Returns whether the cluster has FORMATS_AUTHORS. Until then it has no lasting versions, and a
  * member may not know the fetches that read them. */
 bool http_has_format_9(const struct http_server *server);
+/* Returns the extent with which the cluster deletes the largest ranges atomically. */
+enum deletion_extent http_atomic_extent(const struct http_server *server);
 /* Makes the loop turn again at once, even if no input arrives. */
 void http_server_stay_awake(struct http_server *server);
 
@@ -713,9 +715,9 @@ struct claim claim_of(const struct http_request *request);
 
 /* Returns whether the node admits requests without a token. */
 bool http_is_open(const struct http_server *server);
-/* Authenticates a caller, and records the use of its token. Returns the reason for refusing the caller, or REFUSAL_NONE. On success
- * *out_token is borrowed until the next call, and is NULL for an anonymous caller on a node without
- * authentication. */
+/* Authenticates a caller, and records the use of its token. Returns the reason for refusing the
+ * caller, or REFUSAL_NONE. On success *out_token is borrowed until the next call, and is NULL for
+ * an anonymous caller on a node without authentication. */
 enum refusal access_identify(struct http_server *server, const struct claim *claim,
                              struct stored_token **out_token);
 /* Returns whether a connection may carry passwords and tickets. With --tls-client-ca, a session
