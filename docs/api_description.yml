@@ -1695,10 +1695,11 @@ paths:
                   security:
                     type: object
                     required: [open, secrets]
-                    description: Except for audit_reads, the fields that are not required are present only with --secret-file
+                    description: Except for those of the audit, the fields that are not required are present only with --secret-file
                     properties:
                       open: {type: boolean, description: The node admits requests without a token}
                       audit_reads: {type: string, description: A hash of the prefixes of --audit-reads; absent without that option}
+                      audit_failing: {type: boolean, description: Whether the last audited read was refused; absent without --audit-reads}
                       secrets: {type: array, items: {type: string}, description: The public ids of the accepted secrets}
                       uses: {type: string, description: 'The id of the first line of the secret file, or open'}
                       outdated_connections: {type: integer, description: Connections to peers that do not use the first line}
@@ -4653,6 +4654,7 @@ components:
             | `node_warning` | warning | A node has a `warning` in its status |
             | `secrets_differ` | warning | The members use or accept different secrets |
             | `audit_differs` | warning | The members differ in --audit-reads |
+            | `audit_failing` | warning | A member has refused its last audited read, because it could not write its log |
             | `reload_failed` | warning | A node cannot use its secret file or a TLS file |
             | `node_open` | warning | A node admits requests without a token, unlike others |
             | `cluster_open` | info | All nodes admit requests without a token |

@@ -550,6 +550,41 @@ static enum tl_err read_journals(struct stream *stream)
     return err;
 }
 
+/* Returns a phrase that completes "the file is", if these first bytes are compressed or encrypted.
+ * Otherwise returns NULL. */
+static const char *describe_wrapper(const uint8_t head[BACKUP_HEAD_BYTES])
+{
+    static const struct {
+        const char *magic;
+        const char *description;
+    } kinds[] = {
+        {"\x28\xb5\x2f\xfd", "compressed with zstd, and may be a backup"},
+        {"age-encryption.org/", "encrypted with age, and may be a backup"},
+        {"-----BEGIN AGE ENCRYPTED FILE-----", "encrypted with age, and may be a backup"},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(kinds); i++) {
+        if (bytes_have_prefix(bytes_make(head, BACKUP_HEAD_BYTES), bytes_of(kinds[i].magic)))
+            return kinds[i].description;
+    }
+    return NULL;
+}
+
+/* Refuses an input that does not begin like a backup. backup_file_recognize() does not know gzip,
+ * which the archive never uses, and which an input of import may have. */
+static enum tl_err refuse_foreign(struct stream *stream, const uint8_t head[BACKUP_HEAD_BYTES])
+{
+    const bool is_gzip = head[0] == 0x1f && head[1] == 0x8b;
+    const char *wrapper = is_gzip ? "compressed with gzip" : describe_wrapper(head);
+    if (wrapper != NULL) {
+        return fail(stream, TL_ERR_FOREIGN,
+                    "this is not a backup as it stands: it is %s; unpack it first, or pipe it "
+                    "into the source -",
+                    wrapper);
+    }
+    return fail(stream, TL_ERR_FOREIGN, "%s; expected the output of trilith backup",
+                stream->summary.bytes == 0 ? "the input is empty" : "this is not a backup");
+}
+
 /* Reads up to an offset of the input, and discards the bytes. */
 static enum tl_err skip_to(struct backup_reader *reader, uint64_t offset)
 {
@@ -603,8 +638,7 @@ static enum tl_err read_head(struct backup_reader *reader, uint8_t out_head[BACK
     } else if (err != TL_ERR_IO && !is_backup) {
         /* This applies after a short read too, so that a short foreign file is not reported as a
          * truncated backup. */
-        return fail(stream, TL_ERR_FOREIGN, "%s; expected the output of trilith backup",
-                    stream->summary.bytes == 0 ? "the input is empty" : "this is not a backup");
+        return refuse_foreign(stream, out_head);
     } else {
         EVP_MD_CTX_free(TL_TAKE(&stream->enclosure_hash));
     }
@@ -845,26 +879,14 @@ void backup_reader_begin_merge(struct backup_reader *reader, off_t start, uint32
 
 const char *backup_file_recognize(const char *path)
 {
-    static const struct {
-        const char *magic;
-        const char *description;
-    } kinds[] = {
-        {BACKUP_MAGIC, "a backup"},
-        {"\x28\xb5\x2f\xfd", "compressed with zstd, and may be a backup"},
-        {"age-encryption.org/", "encrypted with age, and may be a backup"},
-        {"-----BEGIN AGE ENCRYPTED FILE-----", "encrypted with age, and may be a backup"},
-    };
     struct stat status;
     if (stat(path, &status) != 0 || !S_ISREG(status.st_mode)) return NULL;
     FILE *in = fopen(path, "rbe");
     if (in == NULL) return "not readable, and may be a backup";
     uint8_t head[ETCD_SNAPSHOT_START_BYTES] = {};
-    size_t count = fread(head, 1, sizeof head, in);
+    const size_t count = fread(head, 1, sizeof head, in);
     (void)fclose(in); /* The file was only read. */
-    if (etcd_snapshot_is_ours(head)) return "a backup that etcdctl has saved";
-    for (size_t i = 0; i < TL_COUNT_OF(kinds); i++) {
-        if (bytes_have_prefix(bytes_make(head, count), bytes_of(kinds[i].magic)))
-            return kinds[i].description;
-    }
-    return NULL;
+    if (count == sizeof head && etcd_snapshot_is_ours(head))
+        return "a backup that etcdctl has saved";
+    return memcmp(head, BACKUP_MAGIC, MAGIC_BYTES) == 0 ? "a backup" : describe_wrapper(head);
 }

@@ -126,6 +126,7 @@ void check_move_blocked(struct check *check);
 void check_moving(struct check *check);
 void check_secrets_differ(struct check *check);
 void check_audit_differs(struct check *check);
+void check_audit_failing(struct check *check);
 void check_node_open(struct check *check);
 void check_cluster_open(struct check *check);
 void check_upgrade_unfinished(struct check *check);

@@ -122,6 +122,20 @@ void check_audit_differs(struct check *check)
     finding_append(finding, ", so some reads are not logged.");
 }
 
+void check_audit_failing(struct check *check)
+{
+    struct member_set failing = {};
+    MEMBER_SET_FOR_EACH (i, check->facts->reporting) {
+        const json_t *security = security_of(&check->facts->members[i]);
+        if (json_is_true(json_object_get(security, "audit_failing"))) member_set_add(&failing, i);
+    }
+    if (member_set_is_empty(failing)) return;
+
+    struct finding *finding = check_report(check, "The log of ");
+    finding_append_members(finding, check->facts, failing);
+    finding_append(finding, " could not be written for the last audited read, which was refused.");
+}
+
 /* Returns the members that report being open, or those that report not being open. */
 static struct member_set find_open(const struct facts *facts, bool is_open)
 {

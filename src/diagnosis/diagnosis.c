@@ -73,6 +73,7 @@ const struct check_row check_rows[] = {
     CHECK(node_warning, WARNING, NODE, EACH_MEMBER),
     CHECK(secrets_differ, WARNING, SECURITY, ONCE),
     CHECK(audit_differs, WARNING, SECURITY, ONCE),
+    CHECK(audit_failing, WARNING, SECURITY, ONCE),
     CHECK(reload_failed, WARNING, SECURITY, EACH_MEMBER),
     CHECK(node_open, WARNING, SECURITY, ONCE),
     CHECK(cluster_open, INFO, SECURITY, ONCE),

@@ -29,6 +29,7 @@
 #include "set_aside.h"
 #include "terminal.h"
 
+#include "trilith/base/ascii.h"
 #include "trilith/base/crash_point.h"
 #include "trilith/base/current_entry.h"
 #include "trilith/http/http_server.h"
@@ -522,6 +523,17 @@ static void log_listening(const struct program *program)
               pump_listening(program->pump));
 }
 
+/* A mistyped prefix would otherwise show only by the lack of lines. */
+static void log_audited_prefixes(const struct options *options)
+{
+    for (uint32_t i = 0; i < options->http.audited_count; i++) {
+        char text[(3 * sizeof options->audited[i]) + 1] = "*";
+        struct bytes prefix = audited_prefix_bytes(&options->audited[i]);
+        if (prefix.count > 0) *percent_encode(text, prefix, "/._-:@~") = '\0';
+        log_event(LOG_LEVEL_INFO, "auditing", "prefix=%s", text);
+    }
+}
+
 /* Returns false, with a message, if the node has no data and its options can neither form nor join
  * a cluster. The check runs before the data directory is created. */
 static bool may_open(const struct options *options, char out_message[OPTIONS_MESSAGE_BYTES])
@@ -809,6 +821,7 @@ static int run(struct program *program)
     watch_ready(program);
     watch_heap(program);
     log_listening(program);
+    log_audited_prefixes(&program->options);
     /* READY=1 must not wait for a quorum: a cluster's first node would never finish starting. */
     notify_manager("READY=1");
     enable_fault_injection(program);

@@ -3,7 +3,8 @@
 #include "call.h"
 
 #define GRPC_TYPE "application/grpc"
-#define RESPONSE_BYTES 512u /* the initial capacity of a response */
+#define RESPONSE_BYTES 512u      /* the initial capacity of a response */
+#define START_NS 10'000'000'000u /* the time in which a node that has started usually gets ready */
 
 struct method {
     const char *grpc_path;
@@ -156,6 +157,14 @@ bool etcd_is_never_repeated(const struct exchange *exchange)
     return method != NULL && method->serve == serve_range_stream;
 }
 
+bool etcd_must_fail_finally(const struct exchange *exchange)
+{
+    const struct http_server *server = exchange->server;
+    const struct method *method = etcd_is_grpc(exchange) ? find_method(exchange) : NULL;
+    return method != NULL && method->serve == serve_snapshot && server->state == SERVER_OPEN &&
+           clock_boottime_ns() >= server->opened_ns + START_NS;
+}
+
 bool etcd_is_public(const struct exchange *exchange)
 {
     const struct method *method = find_method(exchange);
@@ -287,11 +296,18 @@ static void respond_error(struct exchange *exchange, struct etcd_error error)
 
 void etcd_respond_failure(struct exchange *exchange, const struct failure *failure)
 {
-    respond_error(exchange, etcd_error_of_failure(exchange, failure));
+    struct etcd_error error = etcd_error_of_failure(exchange, failure);
+    if (error.code == GRPC_UNAVAILABLE && etcd_must_fail_finally(exchange)) {
+        error.code = GRPC_FAILED_PRECONDITION;
+        if (failure->status >= 500) error.text = failure->message;
+    }
+    respond_error(exchange, error);
 }
 
 void call_fail(struct etcd_call *call, enum etcd_status status)
 {
+    if (status == ETCD_NOT_EXECUTED && etcd_must_fail_finally(call->exchange))
+        status = ETCD_BACKUP_QUORUM;
     respond_error(call->exchange, etcd_error_of(call->exchange, status));
 }
 

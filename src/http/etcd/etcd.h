@@ -42,6 +42,9 @@ bool etcd_reports_refusal(const struct exchange *exchange, enum refusal refusal)
 /* Returns whether the request is a RangeStream. Go's client does not repeat that call on another
  * node, so it waits for a leader where other calls are refused. */
 bool etcd_is_never_repeated(const struct exchange *exchange);
+/* Returns whether the request is a Snapshot that must not get GRPC_UNAVAILABLE. Go's client would
+ * repeat it without a limit, which helps only while the node starts or stops. */
+bool etcd_must_fail_finally(const struct exchange *exchange);
 /* Returns whether the call needs no token. An unknown gRPC call needs none to get its error. */
 bool etcd_is_public(const struct exchange *exchange);
 /* Returns whether an HTTP/2 request is a gRPC call that is served before its body has ended. */

@@ -258,6 +258,7 @@ struct read_audit {
     h2o_linklist_t batched; /* those whose lines the log's relay has */
     bool is_writing;        /* true until the outcome of the last batch is known */
     uint64_t begun_ns;      /* the start of that batch */
+    bool is_failing;        /* true if the last audited read was refused */
     uv_async_t wake;        /* the handle by which the relay's thread reports the outcome */
 };
 

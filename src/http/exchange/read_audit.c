@@ -182,6 +182,7 @@ static void end_waits(h2o_linklist_t *list, uint64_t until_ns, bool is_written)
         struct audited_read *read = oldest_of(list);
         if (read->deadline_ns > until_ns) return;
         read->exchange->server->counters.unlogged_reads_count += !is_written;
+        read->exchange->server->read_audit.is_failing = !is_written;
         exchange_drop_reads(read->exchange);
         read->on_logged(read->exchange, is_written);
     }

@@ -199,6 +199,7 @@ static void put_security(json_t *root, const struct http_server *server)
         (void)text_format(hash, sizeof hash, "%016llx",
                           (unsigned long long)read_audit_fingerprint(server));
         json_put_string(security, "audit_reads", hash);
+        json_put_bool(security, "audit_failing", server->read_audit.is_failing);
     }
     json_t *ids = json_put_array(security, "secrets");
     if (server->options.credentials == NULL) return;

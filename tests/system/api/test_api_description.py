@@ -194,6 +194,7 @@ FIELDS_NOT_SEEN = {
     "*: header Trilith-Age": "of a node that has lost its quorum",
     "*: header Trilith-Durability": "likewise",
     "RequestQueue.writes.*": "a write waits for some milliseconds",
+    "TokenClients*.certificate": "the node would need a client CA, as in test_token_uses.py",
     "LogOperation.author": "only a secured cluster has authors, as in test_upgrade.py",
     "LogOperation.format_version": "only a cluster that an older version has formed gets a mark",
     "post /v1/cluster/upgrade 200: header Server-Timing": "likewise",
@@ -1085,6 +1086,11 @@ def tokens(secured, isolated):
         "certificate": False,
     }
     rights = {"read": [""], "write": ["shop/"], "admin": True, "backup": True}
+
+    def use_a_token():
+        token = secured.request("POST", path, '{"name":"used"}').json()["token"]
+        secured.request("GET", "/v1/status", headers={"Authorization": f"Bearer {token}"})
+
     return {
         "post /v1/tokens": [
             ask(201, path, shop, secured),
@@ -1130,6 +1136,7 @@ def tokens(secured, isolated):
             lambda: secured.request("POST", "/v3/auth/role/add", '{"name":"role"}'),
             lambda: secured.request("POST", "/v3/auth/user/add", '{"name":"u","password":"p"}'),
             lambda: secured.request("POST", "/v3/auth/user/grant", '{"user":"u","role":"role"}'),
+            use_a_token,
             ask(200, path, at=secured),
             ask(400, path + "?limit=1", at=secured),
             ask(403, path),

@@ -1,6 +1,7 @@
 """Saves clusters with `etcdctl snapshot save`, and restores the files into Trilith and etcd."""
 
 import base64
+import gzip
 import hashlib
 import json
 import random
@@ -196,7 +197,7 @@ def test_etcd_restores_the_file_of_an_open_cluster(new_cluster):
         put_all(old, keys[::7], b"second")
         # The third id is that which the key with a TTL of 256,000 s gets.
         leases = {7: 800, 2**62: 900, 3 * 2**52 + 256_000: 256_000}
-        for key, (number, ttl) in zip(keys, leases.items()):
+        for key, (number, ttl) in zip(keys, leases.items(), strict=False):
             old.must("put", key=key, lease=old.must("grant", ID=number, TTL=ttl)["ID"])
         own_ttls = {b"ttl/a": 100, b"ttl/b": 100_001, b"ttl/c": 256_000}
         for key, ttl in own_ttls.items():
@@ -279,6 +280,9 @@ def test_damaged_files_are_refused(filled, tmp_path):
         done = expect(1, "", [], "verify", path)
         assert b"damaged" in done.stderr or b"more data follows" in done.stderr, done.stderr
 
+    path.write_bytes(gzip.compress(data[:PAGE]))
+    expect(1, "compressed with gzip", [], "verify", path)
+
     path.write_bytes(data)
     expect(2, "is a backup that etcdctl has saved", filled.nodes, "export", "--format=etcd", path)
     assert path.read_bytes() == data
@@ -355,3 +359,21 @@ def test_a_job_fails_without_a_quorum(new_cluster):
     with Grpc(survivor) as client:
         stream = client.start("snapshot", message_of("snapshot", {}))
         expect_error(stream.read(), PRECONDITION, "needs a quorum")
+
+
+@pytest.mark.tier(3)
+def test_a_job_fails_at_a_node_that_keeps_refusing(new_cluster):
+    unformed, waiting = new_cluster(3, start=False), new_cluster(
+        1, ["--await-restore"], start=False
+    )
+    deaf = new_cluster(1, ["--audit-reads", "secret"], start=False)
+    deaf.nodes[0].wrapper = ["sh", "-c", 'exec "$@" 2>/dev/full', "sh"]
+    reasons = {unformed: "needs a quorum", waiting: "restore", deaf: "cannot write its log"}
+    for cluster in reasons:
+        cluster.nodes[0].start()
+    for cluster, reason in reasons.items():
+        command = [*Etcdctl(cluster.nodes[:1]).command[:3], "snapshot", "save", path_in(cluster)]
+        done = subprocess.run(
+            command, env=client_environment(), capture_output=True, text=True, timeout=TIMEOUT
+        )
+        assert done.returncode != 0 and reason in done.stderr.splitlines()[-1], done.stderr[-500:]

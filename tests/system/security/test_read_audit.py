@@ -254,6 +254,7 @@ def test_a_line_names_the_token_and_a_denied_read_has_none(node):
             assert "code" in client.call("txn", success=gets)
         expect(ask(node, bearer(token), "GET", "/v1/kv/secret"), 200)
     assert [(line["name"], line["key"]) for line in lines] == [("reader", "secret")]
+    assert re.search(r"event=auditing .*prefix=sec\n", node.log_text())
 
 
 def test_no_line_is_left_out_under_load(node):
@@ -367,6 +368,7 @@ def test_audited_reads_are_refused_until_the_log_works_again(new_cluster, fault)
     else:
         piped.close()
     expect_refusals(node)
+    wait_output([node], ["status"], 0, "for the last audited read")
 
     if fault == "closed":
         piped.open()
@@ -374,6 +376,7 @@ def test_audited_reads_are_refused_until_the_log_works_again(new_cluster, fault)
     wait_for(lambda: node.get("secret", repeats=False).status == 200, 30, "an audited read", node)
     assert " key=secret\n" in piped.drain()
     expect(node.get("sec-count"), 404)
+    wait_output([node], ["status"], 0, absent=["audited"])
 
     # Neither a client that leaves nor the end of the node waits for the log.
     piped.fill()

@@ -15,7 +15,6 @@ from lib.secured import (
     Certificate,
     Session,
     add_token,
-    bearer,
     connect,
     head,
     listed_token,
