@@ -392,6 +392,49 @@ paths:
         '503': {$ref: '#/components/responses/Retry'}
         '507': {$ref: '#/components/responses/Error'}
 
+  /v1/hosts:
+    get:
+      operationId: listHosts
+      tags: [values]
+      summary: Returns the hosts of a prefix and of the prefixes within it, as `trilith hosts` judges them; see docs/delivery.md
+      description: The status is 400 if there are more than 10,000 hosts.
+      parameters:
+        - {name: prefix, in: query, description: The token must be able to read all keys with this prefix, schema: {type: string}}
+      responses:
+        '200':
+          description: The hosts are sorted by prefix, wave and name
+          content:
+            application/json:
+              schema:
+                type: object
+                additionalProperties: false
+                required: [state, unfinished, live, hosts]
+                properties:
+                  state: {type: string, enum: [pending, delivered, rejected, no_hosts]}
+                  unfinished: {type: boolean, description: True while a sync in steps has written only a part of its changes}
+                  live: {type: integer, description: The number of live hosts}
+                  hosts:
+                    type: array
+                    items:
+                      type: object
+                      additionalProperties: false
+                      required: [host, directory, prefix, wave, state, reason]
+                      properties:
+                        host: {type: string}
+                        directory: {type: string, nullable: true}
+                        prefix: {type: string}
+                        wave: {type: integer}
+                        state: {type: string, enum: [applied, rejected, waiting, behind, silent]}
+                        reason: {type: string, nullable: true}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '410': {$ref: '#/components/responses/Error'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+
   /v1/version-rules:
     get:
       operationId: listVersionRules
@@ -1705,10 +1748,11 @@ paths:
                   security:
                     type: object
                     required: [open, secrets]
-                    description: Except for audit_reads, the fields that are not required are present only with --secret-file
+                    description: Except for those of the audit, the fields that are not required are present only with --secret-file
                     properties:
                       open: {type: boolean, description: The node admits requests without a token}
                       audit_reads: {type: string, description: A hash of the prefixes of --audit-reads; absent without that option}
+                      audit_failing: {type: boolean, description: Whether the last audited read was refused; absent without --audit-reads}
                       secrets: {type: array, items: {type: string}, description: The public ids of the accepted secrets}
                       uses: {type: string, description: 'The id of the first line of the secret file, or open'}
                       outdated_connections: {type: integer, description: Connections to peers that do not use the first line}
@@ -4663,6 +4707,7 @@ components:
             | `node_warning` | warning | A node has a `warning` in its status |
             | `secrets_differ` | warning | The members use or accept different secrets |
             | `audit_differs` | warning | The members differ in --audit-reads |
+            | `audit_failing` | warning | A member has refused its last audited read, because it could not write its log |
             | `reload_failed` | warning | A node cannot use its secret file or a TLS file |
             | `node_open` | warning | A node admits requests without a token, unlike others |
             | `cluster_open` | info | All nodes admit requests without a token |

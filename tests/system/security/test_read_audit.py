@@ -75,6 +75,10 @@ ROUTES = {
         (("GET", "/v1/versions/secret"), [KEY]),
         (("GET", "/v1/versions/secret?revision={revision}"), [KEY]),
     ],
+    "hosts_serve": [
+        (("GET", "/v1/hosts?prefix=sec/"), []),
+        (("GET", "/v1/hosts?prefix=audited/"), [{"prefix": ".trilith/hosts/audited/"}]),
+    ],
     "keys_serve": [(("GET", "/keys/secret"), [KEY])],
     "key_value_store_serve": [(("GET", "/key-value-store/secret"), [KEY])],
     "kvs_serve": [(("GET", "/kvs?key=secret"), [KEY])],
@@ -151,7 +155,8 @@ def new_lines(node):
 @pytest.fixture(scope="module")
 def node():
     """Returns a secured node with an audited value, its versions, and an elected leader."""
-    with Cluster(1, options=AUDIT, secured=True) as cluster:
+    options = (*AUDIT, "--audit-reads", ".trilith/hosts/audited/")
+    with Cluster(1, options=options, secured=True) as cluster:
         node = cluster.nodes[0]
         expect(node.request("PUT", "/v1/version-rules?prefix=sec&count=3"), 200)
         node.revision = expect(node.put("secret", json.dumps([VALUE]), JSON), 201).revision
@@ -249,6 +254,7 @@ def test_a_line_names_the_token_and_a_denied_read_has_none(node):
             assert "code" in client.call("txn", success=gets)
         expect(ask(node, bearer(token), "GET", "/v1/kv/secret"), 200)
     assert [(line["name"], line["key"]) for line in lines] == [("reader", "secret")]
+    assert re.search(r"event=auditing .*prefix=sec\n", node.log_text())
 
 
 def test_no_line_is_left_out_under_load(node):
@@ -362,6 +368,7 @@ def test_audited_reads_are_refused_until_the_log_works_again(new_cluster, fault)
     else:
         piped.close()
     expect_refusals(node)
+    wait_output([node], ["status"], 0, "for the last audited read")
 
     if fault == "closed":
         piped.open()
@@ -369,6 +376,7 @@ def test_audited_reads_are_refused_until_the_log_works_again(new_cluster, fault)
     wait_for(lambda: node.get("secret", repeats=False).status == 200, 30, "an audited read", node)
     assert " key=secret\n" in piped.drain()
     expect(node.get("sec-count"), 404)
+    wait_output([node], ["status"], 0, absent=["audited"])
 
     # Neither a client that leaves nor the end of the node waits for the log.
     piped.fill()
