@@ -85,8 +85,10 @@ static int read_batch(struct past_values *values, uint32_t first)
     for (size_t i = 0; page != NULL && i < page->items_count; i++) {
         const struct trilith_item *item = &page->items[i];
         const uint32_t index = index_of(values->state, bytes_make(item->key, item->key_bytes));
-        if (is_in_batch(values, index) && item->value != NULL)
+        if (is_in_batch(values, index) && item->value != NULL &&
+            item->revision == values->state->keys[index].choice.value_revision) {
             values->items[index - values->first] = item;
+        }
     }
     return TRILITH_OK;
 }

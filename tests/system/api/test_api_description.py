@@ -70,7 +70,7 @@ SCHEDULE_CHANGES = ", ".join(
 )
 VERSION_REQUESTS = (
     "get /v1/version-rules, post /v1/version-rules, put /v1/version-rules, get /v1/versions, "
-    "delete /v1/versions, get /v1/versions/{key}, delete /v1/versions/{key}"
+    "post /v1/versions, delete /v1/versions, get /v1/versions/{key}, delete /v1/versions/{key}"
 )
 LINK_FAULTS = "post /v1/faults/fail-link, post /v1/faults/fix-link"
 OTHER_FAULTS = ", ".join(
@@ -680,6 +680,10 @@ def versions(one, unformed, full, slow, secured):
         puts = [{"op": "put", "key": name, "key_encoding": "base64", "value": ""} for name in names]
         assert secured.request("POST", "/v1/txn", json.dumps({"then": puts})).status == 200
 
+    def wanted(revision):
+        name = base64.b64encode(b"\xfdtyped").decode()
+        return {"items": [{"key": name, "key_encoding": "base64", "revision": revision}]}
+
     def failing(path, is_write=True):
         return [
             ask(400, path + ("&" if "?" in path else "?") + "unknown=1"),
@@ -701,6 +705,16 @@ def versions(one, unformed, full, slow, secured):
             *failing(f"{rules}?{prefix}", is_write=False),
         ],
         "post /v1/version-rules": [ask(200, f"{rules}?{prefix}"), *failing(f"{rules}?{prefix}")],
+        "post /v1/versions": [
+            lambda: ask(
+                200,
+                indexes,
+                wanted(one.put("%FDtyped", "{}", {"Content-Type": "application/json"}).revision),
+            ),
+            ask(400, indexes, {}),
+            ask(413, indexes, {"items": ["x" * VALUE_BYTES_MAX]}),
+            ask(503, indexes, wanted(1), unformed),
+        ],
         "delete /v1/versions/{key}": [ask(200, key, at=secured), *failing(key)],
         "delete /v1/versions": [ask(200, f"{indexes}?{prefix}"), *failing(f"{indexes}?{prefix}")],
         "get /v1/versions": [

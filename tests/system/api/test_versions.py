@@ -88,6 +88,40 @@ def fill(node):
 
 
 @layouts
+def test_one_request_reads_many_values(new_cluster, options):
+    node = new_cluster(1, options).nodes[0]
+    keep(node, "cfg", 5)
+    wanted, values = [], {}
+    for number in range(120):
+        key, value = f"cfg-{number % 60}", f"{number}"
+        revision = node.put(key, value).revision
+        values[key, revision] = value
+        wanted += [{"key": key, "revision": revision}, {"key": key, "revision": 2**62}]
+
+    def read(items):
+        return node.request("POST", "/v1/versions", json.dumps({"items": items}))
+
+    page = expect(read(wanted), 200).json()
+    assert {(item["key"], item["revision"]): item["value"] for item in page["items"]} == values
+    assert (page["count"], page["complete"]) == (120, True)
+
+    large = [
+        {"key": "cfg-large", "revision": node.put("cfg-large", f"{i}" * 300_000).revision}
+        for i in range(4)
+    ]
+    page = expect(read(large), 200).json()
+    assert (page["count"], page["complete"]) == (2, False)
+    for wrong in (
+        [],
+        wanted[:1] * 1001,
+        [{"key": "", "revision": 1}],
+        [{"key": "cfg-1"}],
+        [{**wanted[0], "key_encoding": "hex"}],
+    ):
+        expect(read(wrong), 400, "bad_request")
+
+
+@layouts
 def test_every_kind_of_write_leaves_a_version(new_cluster, options):
     cluster = new_cluster(3, options, secured=True)
     node, other = cluster.nodes[:2]

@@ -70,7 +70,19 @@ ROUTES = {
         (("GET", "/v1/watch?key=secret"), [KEY]),
         (("GET", "/v1/watch?prefix=open"), []),
     ],
-    "versions_serve": [(("GET", "/v1/versions?prefix=sec"), [{"prefix": "sec"}])],
+    "versions_serve": [
+        (("GET", "/v1/versions?prefix=sec"), [{"prefix": "sec"}]),
+        (
+            (
+                "POST",
+                "/v1/versions",
+                json.dumps(
+                    {"items": [{**key, "revision": 1} for key in (KEY, COUNTER, {"key": "open"})]}
+                ),
+            ),
+            [KEY, COUNTER],
+        ),
+    ],
     "versions_key_serve": [
         (("GET", "/v1/versions/secret"), [KEY]),
         (("GET", "/v1/versions/secret?revision={revision}"), [KEY]),

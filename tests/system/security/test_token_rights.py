@@ -52,6 +52,11 @@ def test_every_api_applies_a_right_to_the_releases_and_hosts(cluster):
                     *(each for each in reads + writes if not each[1].startswith("/kvs")),
                     ("GET", f"/v1/kv?prefix={key}"),
                     ("GET", f"/v1/versions?prefix={key}"),
+                    (
+                        "POST",
+                        "/v1/versions",
+                        {"items": [{"key": name, "revision": 1} for name in (key, "team/")]},
+                    ),
                     ("POST", "/v1/txn", {"then": [{"op": "delete", "key": key}]}),
                     ("DELETE", f"/v1/kv?prefix={key}"),
                 ):
