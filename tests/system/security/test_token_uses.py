@@ -17,7 +17,7 @@ from lib.secured import (
     add_token,
     connect,
     head,
-    listed_token,
+    listed_with_uses,
     read_response,
     stop,
 )
@@ -41,7 +41,7 @@ def uses_of(node):
 
 
 def addresses_of(node, name):
-    return [client["address"] for client in listed_token(node, name).get("clients", [])]
+    return [client["address"] for client in listed_with_uses(node, name).get("clients", [])]
 
 
 def status_of(node):
@@ -71,12 +71,14 @@ def test_every_node_lists_the_uses_of_all_nodes_without_a_write(cluster):
     began = now_ms()
     assert use(first, shop, "127.0.0.2") == 200
     assert use(first, shop[:-1] + "x", "127.0.0.9") == 401
-    wait_for(lambda: now_ms() > listed_token(first, "shop")["last_used_ms"], TIMEOUT, "the clock")
+    wait_for(
+        lambda: now_ms() > listed_with_uses(first, "shop")["last_used_ms"], TIMEOUT, "the clock"
+    )
     assert use(second, shop, "127.0.0.3", "/v1/kv/forbidden") == 403
     for node in cluster.nodes:
         assert addresses_of(node, "shop") == ["127.0.0.3", "127.0.0.2"]
-        assert began <= listed_token(node, "shop")["last_used_ms"] <= now_ms()
-        assert not listed_token(node, "idle").keys() & {"last_used_ms", "clients"}
+        assert began <= listed_with_uses(node, "shop")["last_used_ms"] <= now_ms()
+        assert not listed_with_uses(node, "idle").keys() & {"last_used_ms", "clients"}
         assert uses_of(node)["since_ms"] <= began and not uses_of(node)["missing"]
     assert commit == commits_of(first)
 
@@ -115,7 +117,9 @@ def test_an_open_watch_and_a_ticket_are_uses(cluster):
 
         began = now_ms()
         for name in "web", "mirror":
-            wait_for(lambda n=name: listed_token(node, n)["last_used_ms"] > began, TIMEOUT, name)
+            wait_for(
+                lambda n=name: listed_with_uses(node, n)["last_used_ms"] > began, TIMEOUT, name
+            )
 
 
 def test_each_certificate_of_a_shared_token_is_a_client(new_cluster):
@@ -131,7 +135,7 @@ def test_each_certificate_of_a_shared_token_is_a_client(new_cluster):
         with Session(node, context) as session:
             assert session.request("GET", "/v1/status").status == 200
 
-    names = [client.get("certificate") for client in listed_token(node, "any")["clients"]]
+    names = [client.get("certificate") for client in listed_with_uses(node, "any")["clients"]]
     assert names == [None, "forgotten job"]
     assert "127.0.0.1 with the certificate forgotten job\n" in printed(node)
 
