@@ -2981,6 +2981,8 @@ paths:
       tags: [tokens]
       summary: Lists the access tokens that this node has, in the order of their names
       security: [{AccessToken: []}]
+      parameters:
+        - {name: uses, in: query, description: Also asks all members when each token was last used, schema: {type: string, enum: ['0', '1']}}
       responses:
         '200':
           description: The tokens; root is listed only with a password or a certificate
@@ -2995,12 +2997,20 @@ paths:
                   blocked_names: {type: array, items: {$ref: '#/components/schemas/TokenName'}}
                   uses:
                     type: object
-                    description: What the members know about the uses of tokens; absent at a node that is too old
-                    required: [missing, since_ms, root_clients]
+                    description: What the members know about the uses of tokens; only with the parameter uses
+                    required: [missing, since_ms, tokens]
                     properties:
                       missing: {type: array, items: {type: string}, description: The members that have not reported their uses}
                       since_ms: {type: integer, format: int64, description: Unix time in milliseconds since which the other members know all uses}
-                      root_clients: {$ref: '#/components/schemas/TokenClients'}
+                      tokens:
+                        type: array
+                        description: Root, and then the other tokens
+                        items:
+                          type: object
+                          required: [name, clients]
+                          properties:
+                            name: {$ref: '#/components/schemas/TokenName'}
+                            clients: {$ref: '#/components/schemas/TokenClients'}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -4568,8 +4578,6 @@ components:
         created_ms: {type: integer, format: int64, description: Unix time in milliseconds of the creation or the last rotation; absent if unknown}
         expires_ms: {$ref: '#/components/schemas/TokenExpiry'}
         overlap_end_ms: {type: integer, format: int64, description: Unix time in milliseconds until which an earlier text is valid; absent if none is}
-        last_used_ms: {type: integer, format: int64, description: Unix time in milliseconds of the last known use; absent if there is none}
-        clients: {$ref: '#/components/schemas/TokenClients'}
     TokenClients:
       type: array
       description: The last clients of a token, the most recent first
@@ -4580,7 +4588,7 @@ components:
         properties:
           address: {type: string, description: The IP address}
           certificate: {type: string, description: The common name; only for the token for any certificate}
-          last_used_ms: {type: integer, format: int64}
+          last_used_ms: {type: integer, format: int64, description: Unix time in milliseconds}
     ListedRole:
       type: object
       required: [name, read, write, read_keys, write_keys]

@@ -324,10 +324,12 @@ static void add_token_fields(struct text *text, const struct token *token, uint6
     add_time(text, "overlap_end_ms", token_overlap_end_ms(token, now_ms));
 }
 
-/* Adds the array of a token's clients. `use` is NULL if there are none. */
-static void add_clients(struct text *text, const char *name, const struct token_use *use)
+static void add_clients(struct text *text, const struct token_uses *uses, const char *name)
 {
-    json_begin_array(text, name);
+    const struct token_use *use = token_uses_find(uses, name);
+    json_begin_object(text, NULL);
+    json_write_plain(text, "name", name);
+    json_begin_array(text, "clients");
     for (uint32_t i = 0; use != NULL && i < use->clients_count; i++) {
         const struct token_client *client = &use->clients[i];
         json_begin_object(text, NULL);
@@ -338,12 +340,13 @@ static void add_clients(struct text *text, const char *name, const struct token_
         json_end_object(text);
     }
     json_end_array(text);
+    json_end_object(text);
 }
 
-/* Merges the members' uses of tokens, and adds the member `uses`, which says what they cover. */
-static void merge_uses(struct exchange *exchange, const struct round *round, struct text *text,
-                       struct token_uses *out_uses)
+/* Adds the member `uses`, which merges the replies of the cluster's members. */
+static void add_uses(struct exchange *exchange, struct text *text, const struct round *round)
 {
+    [[gnu::cleanup(token_uses_clear)]] struct token_uses uses = {};
     json_begin_object(text, "uses");
     json_begin_array(text, "missing");
     for (uint32_t i = 0; i < round->respondents_count; i++) {
@@ -351,15 +354,24 @@ static void merge_uses(struct exchange *exchange, const struct round *round, str
         if (!respondent_is_reachable(round, respondent))
             json_write_string(text, NULL, bytes_of(respondent->address));
         if (respondent->reply == NULL) continue;
-        token_uses_merge(out_uses, buf_bytes(respondent->reply));
+        token_uses_merge(&uses, buf_bytes(respondent->reply));
         exchange_use_turn(exchange, respondent->reply->count);
     }
     json_end_array(text);
-    json_write_u64(text, "since_ms", out_uses->since_ms);
-    add_clients(text, "root_clients", token_uses_find(out_uses, TOKEN_ROOT_NAME));
+    json_write_u64(text, "since_ms", uses.since_ms);
+
+    const struct token_cache *cache = &exchange->server->tokens;
+    json_begin_array(text, "tokens");
+    add_clients(text, &uses, TOKEN_ROOT_NAME);
+    for (uint32_t i = 0; i < cache->count; i++) {
+        const char *name = cache->slots[i].stored->name;
+        if (strcmp(name, TOKEN_ROOT_NAME) != 0) add_clients(text, &uses, name);
+    }
+    json_end_array(text);
     json_end_object(text);
 }
 
+/* Responds with the list. `round` has the members' uses, or is NULL if they are not wanted. */
 static void respond_list(struct exchange *exchange, struct round *round, const void *)
 {
     if (!token_cache_refresh(exchange->server)) {
@@ -370,20 +382,13 @@ static void respond_list(struct exchange *exchange, struct round *round, const v
     const struct token_cache *cache = &exchange->server->tokens;
     struct text text = respond_make_text(exchange, HTTP_SMALL_BYTES);
     uint64_t now_ms = http_clock_ms();
-    [[gnu::cleanup(token_uses_clear)]] struct token_uses uses = {};
     json_begin_document(&text);
-    merge_uses(exchange, round, &text, &uses);
     json_begin_array(&text, "tokens");
     for (uint32_t i = 0; i < cache->count; i++) {
         const struct stored_token *stored = cache->slots[i].stored;
         json_begin_object(&text, NULL);
         json_write_plain(&text, "name", stored->name);
         add_token_fields(&text, &stored->token, now_ms);
-        const struct token_use *use = token_uses_find(&uses, stored->name);
-        if (use != NULL) {
-            json_write_u64(&text, "last_used_ms", use->clients[0].time_ms);
-            add_clients(&text, "clients", use);
-        }
         json_end_object(&text);
     }
 
@@ -407,8 +412,23 @@ static void respond_list(struct exchange *exchange, struct round *round, const v
     }
 
     json_end_array(&text);
+    if (round != NULL) add_uses(exchange, &text, round);
     json_end_object(&text);
     respond_json(exchange, 200, &text);
+}
+
+static void serve_list(struct exchange *exchange)
+{
+    struct query_param uses = {.name = "uses"};
+    bool wants_uses;
+    if (!exchange_expect_query(exchange, &uses, 1) ||
+        !exchange_parse_flag(exchange, &uses, &wants_uses))
+        return;
+    if (wants_uses) {
+        inquirer_ask(exchange, INQUIRY_TOKEN_USES, 0, respond_list, NULL);
+    } else {
+        respond_list(exchange, NULL, NULL);
+    }
 }
 
 /* ---- DELETE /v1/tokens?expired=1 ---- */
@@ -467,8 +487,7 @@ void tokens_serve(struct exchange *exchange)
     if (exchange->method == METHOD_POST) {
         serve_create(exchange);
     } else if (exchange->method == METHOD_GET || exchange->method == METHOD_HEAD) {
-        if (exchange_expect_query(exchange, NULL, 0))
-            inquirer_ask(exchange, INQUIRY_TOKEN_USES, 0, respond_list, NULL);
+        serve_list(exchange);
     } else if (exchange->method == METHOD_DELETE) {
         serve_remove_expired(exchange);
     } else {

@@ -269,9 +269,19 @@ static int list(const struct cli *cli)
     [[gnu::cleanup(trilith_response_clear)]] struct trilith_response response;
     enum trilith_status status;
     [[gnu::cleanup(json_decrefp)]] json_t *root =
-        cli_get_json(cli->client, PATH, &response, &status);
+        cli_get_json(cli->client, PATH "?uses=1", &response, &status);
+    if (response.http_status == 400) { /* The node is too old for the parameter. */
+        trilith_response_clear(&response);
+        root = cli_get_json(cli->client, PATH, &response, &status);
+    }
     if (root == NULL) return cli_report(&response, status, report_verb());
-    (cli->format == CLI_FORMAT_JSON ? cli_print_json : cli_print_tokens)(root);
+
+    if (cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(root);
+    } else {
+        cli_print_tokens(root);
+        cli_print_token_uses(root);
+    }
     return TRILITH_OK;
 }
 

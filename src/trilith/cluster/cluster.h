@@ -86,6 +86,8 @@ bool cli_is_open(struct trilith_client *client);
 
 /* Prints the tokens, roles and blocked names of a document like that of GET /v1/tokens. */
 void cli_print_tokens(const struct json_t *root);
+/* Prints the last clients of each token, from a document of GET /v1/tokens?uses=1. */
+void cli_print_token_uses(const struct json_t *root);
 /* Prints a line with the label and the rights of a token, as that table shows them. */
 void cli_print_rights(const char *label, const struct json_t *token);
 /* Prints a line with the heading and the strings of a JSON array, unless the array is empty. */

@@ -129,83 +129,64 @@ static void print_roles(const json_t *roles)
     }
 }
 
-/* Prints the clients of a token, if it has some that its row does not show. */
-static void print_clients(const char *name, const json_t *clients, size_t shown_count)
-{
-    const json_t *first = json_array_get(clients, 0);
-    if (json_array_size(clients) <= shown_count && json_object_get(first, "certificate") == NULL)
-        return;
-
-    (void)printf("\nLast clients of %s:\n", name);
-    size_t i;
-    json_t *client;
-    json_array_foreach(clients, i, client)
-    {
-        char time[TIME_TEXT_BYTES];
-        const char *certificate = json_string_value(json_object_get(client, "certificate"));
-        (void)printf("  %s  %s", format_time(client, "last_used_ms", "-", time),
-                     cli_json_text(client, "address"));
-        if (certificate != NULL) (void)printf(" with the certificate %s", certificate);
-        (void)putchar('\n');
-    }
-}
-
-/* Prints what the rows do not say about the uses of the tokens. */
-static void print_uses(const json_t *tokens, const json_t *uses)
-{
-    bool has_root_row = false;
-    size_t i;
-    json_t *token;
-    json_array_foreach(tokens, i, token)
-    {
-        print_clients(name_of(token), json_object_get(token, "clients"), 1);
-        has_root_row |= strcmp(name_of(token), TOKEN_ROOT_NAME) == 0;
-    }
-    if (!has_root_row) print_clients(TOKEN_ROOT_NAME, json_object_get(uses, "root_clients"), 0);
-
-    char since[TIME_TEXT_BYTES];
-    (void)printf("\nUses are known since %s.\n", format_time(uses, "since_ms", "-", since));
-    cli_print_names("Uses are missing from these nodes, which are unreachable or too old:",
-                    json_object_get(uses, "missing"));
-}
-
-static const char *last_client_of(const json_t *token)
-{
-    const json_t *client = json_array_get(json_object_get(token, "clients"), 0);
-    return client != NULL ? cli_json_text(client, "address") : "-";
-}
-
-/* A struct cli_table would truncate both the rows and the prefixes. A backup has no uses. */
+/* A struct cli_table would truncate both the rows and the prefixes. */
 void cli_print_tokens(const json_t *root)
 {
-    const json_t *tokens = json_object_get(root, "tokens"), *uses = json_object_get(root, "uses");
+    const json_t *tokens = json_object_get(root, "tokens");
     int name_width = column_width(tokens, name_of, "NAME");
     int kind_width = column_width(tokens, kind_of, "certificate");
-    int client_width = column_width(tokens, last_client_of, "FROM");
-    (void)printf("%-*s  %-*s  %-20s  %-20s  ", name_width, "NAME", kind_width, "KIND", "CREATED",
-                 "EXPIRES");
-    if (uses != NULL) (void)printf("%-20s  %-*s  ", "USED", client_width, "FROM");
-    (void)puts("RIGHTS");
+    (void)printf("%-*s  %-*s  %-20s  %-20s  RIGHTS\n", name_width, "NAME", kind_width, "KIND",
+                 "CREATED", "EXPIRES");
 
     size_t i;
     json_t *token;
     json_array_foreach(tokens, i, token)
     {
-        char created[TIME_TEXT_BYTES], expires[TIME_TEXT_BYTES], used[TIME_TEXT_BYTES];
+        char created[TIME_TEXT_BYTES], expires[TIME_TEXT_BYTES];
         (void)printf("%-*s  %-*s  %-20s  %-20s  ", name_width, name_of(token), kind_width,
                      kind_of(token), format_time(token, "created_ms", "-", created),
                      has_flag(token, "expired")
                          ? "expired"
                          : format_time(token, "expires_ms", "never", expires));
-        if (uses != NULL) {
-            (void)printf("%-20s  %-*s  ", format_time(token, "last_used_ms", "-", used),
-                         client_width, last_client_of(token));
-        }
         cli_print_rights("", token);
     }
 
     print_overlaps(tokens);
     print_roles(json_object_get(root, "roles"));
     cli_print_names("\nBlocked names of certificates:", json_object_get(root, "blocked_names"));
-    if (uses != NULL) print_uses(tokens, uses);
+}
+
+/* Prints a row for each client of a token, or one row if it has none. */
+static void print_clients(const json_t *token, int name_width)
+{
+    const json_t *clients = json_object_get(token, "clients");
+    for (size_t i = 0; i < TL_MAX(json_array_size(clients), 1); i++) {
+        const json_t *client = json_array_get(clients, i);
+        char time[TIME_TEXT_BYTES];
+        (void)printf("%-*s  %-20s  %s", name_width, name_of(token),
+                     format_time(client, "last_used_ms", "-", time),
+                     cli_json_text(client, "address"));
+        const char *certificate = json_string_value(json_object_get(client, "certificate"));
+        if (certificate != NULL) (void)printf(" with the certificate %s", certificate);
+        (void)putchar('\n');
+    }
+}
+
+void cli_print_token_uses(const json_t *root)
+{
+    const json_t *uses = json_object_get(root, "uses"), *tokens = json_object_get(uses, "tokens");
+    if (uses == NULL) {
+        (void)puts("\nThis node is too old to know when the tokens were used.");
+        return;
+    }
+
+    int name_width = column_width(tokens, name_of, "NAME");
+    (void)printf("\n%-*s  %-20s  FROM\n", name_width, "NAME", "LAST USED");
+    for (size_t i = 0; i < json_array_size(tokens); i++)
+        print_clients(json_array_get(tokens, i), name_width);
+
+    char since[TIME_TEXT_BYTES];
+    (void)printf("Uses are known since %s.\n", format_time(uses, "since_ms", "-", since));
+    cli_print_names("Uses are missing from these nodes, which are unreachable or too old:",
+                    json_object_get(uses, "missing"));
 }

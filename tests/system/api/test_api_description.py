@@ -1086,11 +1086,6 @@ def tokens(secured, isolated):
         "certificate": False,
     }
     rights = {"read": [""], "write": ["shop/"], "admin": True, "backup": True}
-
-    def use_a_token():
-        token = secured.request("POST", path, '{"name":"used"}').json()["token"]
-        secured.request("GET", "/v1/status", headers={"Authorization": f"Bearer {token}"})
-
     return {
         "post /v1/tokens": [
             ask(201, path, shop, secured),
@@ -1136,8 +1131,7 @@ def tokens(secured, isolated):
             lambda: secured.request("POST", "/v3/auth/role/add", '{"name":"role"}'),
             lambda: secured.request("POST", "/v3/auth/user/add", '{"name":"u","password":"p"}'),
             lambda: secured.request("POST", "/v3/auth/user/grant", '{"user":"u","role":"role"}'),
-            use_a_token,
-            ask(200, path, at=secured),
+            ask(200, path + "?uses=1", at=secured),
             ask(400, path + "?limit=1", at=secured),
             ask(403, path),
         ],

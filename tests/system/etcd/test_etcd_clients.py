@@ -189,9 +189,8 @@ def test_a_job_maintains_a_cluster_without_the_admin_right(new_cluster):
     wait_for(lambda: "is drained" in ctl.run(*move).stderr, 30, "a refusal with its reason")
 
 
-def test_a_refused_call_names_its_replacement(nodes, tmp_path):
+def test_a_refused_call_names_its_replacement(nodes):
     ctl = Etcdctl(nodes[:1])
-    ctl.fails("`trilith backup`", "snapshot", "save", str(tmp_path / "snapshot"))
     ctl.fails("`trilith members`", "member", "remove", "1")
     ctl.fails("`trilith log verify --all`", "endpoint", "hashkv")
     for name, advice in (("maintenance/downgrade", "docs/etcd.md"),):
@@ -528,9 +527,12 @@ class TestSecured:
         holder.fails("permission denied", "get", "shop/a")
         etcdctl_of("shop").fails("permission denied", "get", "shop/a")
 
-    def test_a_refused_snapshot_names_its_replacement(self, secured, node, tmp_path):
+    def test_a_refused_call_names_its_replacement(self, secured, node):
         for ctl in (Etcdctl([node]), Etcdctl([node], f"--user=root:{secured.keys.root}")):
-            ctl.fails("`trilith backup`", "snapshot", "save", str(tmp_path / "snapshot"))
+            ctl.fails("`trilith members`", "member", "remove", "1")
+
+    def test_a_snapshot_needs_credentials(self, node, tmp_path):
+        Etcdctl([node]).fails("user name is empty", "snapshot", "save", str(tmp_path / "snapshot"))
 
     def test_probes_need_no_token(self, node):
         for path in ("/version", "/health"):

@@ -378,7 +378,7 @@ def test_a_backup_has_users_roles_and_blocked_names(new_cluster, node, admin):
     listed = trilith(node, 'a b    write "a/", read key "k"', "token", "list")
     path = os.path.join(node.cluster.dir, "backup")
     trilith(node, "Saved", "backup", path)
-    trilith(node, listed.decode(), "verify", path)
+    trilith(node, listed.decode().split("\nNAME")[0], "verify", path)
     document = json.loads(trilith(node, "", "-o", "json", "verify", path))
     assert node.request("GET", "/v1/tokens").json().items() <= document.items()
 

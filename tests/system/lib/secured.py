@@ -189,15 +189,9 @@ def token_names(node):
     return [token["name"] for token in node.request("GET", "/v1/tokens").json().get("tokens", [])]
 
 
-def listed_with_uses(node, name):
+def listed_token(node, name):
     tokens = node.request("GET", "/v1/tokens").json()["tokens"]
     return next(token for token in tokens if token["name"] == name)
-
-
-def listed_token(node, name):
-    """Returns the fields of a token that its uses do not change."""
-    token = listed_with_uses(node, name)
-    return {field: token[field] for field in token.keys() - {"last_used_ms", "clients"}}
 
 
 def status_with(node, token):

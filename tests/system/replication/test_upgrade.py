@@ -343,8 +343,8 @@ def test_tokens_work_with_both_versions(old, new_cluster):
     replace(c, [first], program("trilithd"))
     by_new = add_token(first, "new")
     assert statuses(by_old, by_new) == {200}
-    expect(0, "", [second], *root, "token", "list")
-    assert first.request("GET", "/v1/tokens").json()["uses"]["missing"] == [second.address]
+    expect(0, "too old to know", [second], *root, "token", "list")
+    assert first.request("GET", "/v1/tokens?uses=1").json()["uses"]["missing"] == [second.address]
     assert "invalid_inquiry" not in second.log_text()
 
     expect(1, "is too old", [second], *root, "token", "set", "old", "--read", "k")

@@ -744,7 +744,7 @@ def test_a_restore_includes_the_tokens(tmp_path):
         expect(0, "Saved 1 key", "backup", "--dir", node.dir, late)
     assert re.search(r"^gone .* admin$", table, re.MULTILINE), table
     assert expect(0, "is intact", "verify", early).endswith(
-        "A restore would store these tokens:\n" + table
+        "A restore would store these tokens:\n" + table.split("\nNAME")[0]
     )
     assert json_of("verify", early)["tokens"] == tokens
     with Cluster(1, new.root) as cluster:

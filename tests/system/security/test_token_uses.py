@@ -17,7 +17,6 @@ from lib.secured import (
     add_token,
     connect,
     head,
-    listed_with_uses,
     read_response,
     stop,
 )
@@ -37,11 +36,19 @@ def use(node, token, source="127.0.0.1", path="/v1/status"):
 
 
 def uses_of(node):
-    return node.request("GET", "/v1/tokens").json()["uses"]
+    return node.request("GET", "/v1/tokens?uses=1").json()["uses"]
+
+
+def clients_of(node, name):
+    return next(token["clients"] for token in uses_of(node)["tokens"] if token["name"] == name)
+
+
+def used_ms(node, name):
+    return clients_of(node, name)[0]["last_used_ms"]
 
 
 def addresses_of(node, name):
-    return [client["address"] for client in listed_with_uses(node, name).get("clients", [])]
+    return [client["address"] for client in clients_of(node, name)]
 
 
 def status_of(node):
@@ -71,22 +78,17 @@ def test_every_node_lists_the_uses_of_all_nodes_without_a_write(cluster):
     began = now_ms()
     assert use(first, shop, "127.0.0.2") == 200
     assert use(first, shop[:-1] + "x", "127.0.0.9") == 401
-    wait_for(
-        lambda: now_ms() > listed_with_uses(first, "shop")["last_used_ms"], TIMEOUT, "the clock"
-    )
+    wait_for(lambda: now_ms() > used_ms(first, "shop"), TIMEOUT, "the clock")
     assert use(second, shop, "127.0.0.3", "/v1/kv/forbidden") == 403
     for node in cluster.nodes:
         assert addresses_of(node, "shop") == ["127.0.0.3", "127.0.0.2"]
-        assert began <= listed_with_uses(node, "shop")["last_used_ms"] <= now_ms()
-        assert not listed_with_uses(node, "idle").keys() & {"last_used_ms", "clients"}
+        assert began <= used_ms(node, "shop") <= now_ms()
+        assert not clients_of(node, "idle")
         assert uses_of(node)["since_ms"] <= began and not uses_of(node)["missing"]
     assert commit == commits_of(first)
 
-    text = printed(third)
-    assert re.search(r"^idle .* never +- +- +status only$", text, re.MULTILINE), text
-    assert re.search(r'^shop .* never +20\S+Z +127.0.0.3 +read "shop/"$', text, re.MULTILINE), text
-    assert re.search(r"Last clients of shop:\n +\S+ +127.0.0.3\n +\S+ +127.0.0.2\n", text), text
-    assert re.search(r"Last clients of root:\n +\S+ +127.0.0.1\n", text), text
+    rows = r"root +20\S+ +127.0.0.1\nidle +- +-\nshop +20\S+ +127.0.0.3\nshop +20\S+ +127.0.0.2\n"
+    assert re.search(rf"\nNAME +LAST USED +FROM\n{rows}", printed(third))
 
 
 def test_the_last_eight_clients_stay(cluster):
@@ -117,9 +119,7 @@ def test_an_open_watch_and_a_ticket_are_uses(cluster):
 
         began = now_ms()
         for name in "web", "mirror":
-            wait_for(
-                lambda n=name: listed_with_uses(node, n)["last_used_ms"] > began, TIMEOUT, name
-            )
+            wait_for(lambda n=name: used_ms(node, n) > began, TIMEOUT, name)
 
 
 def test_each_certificate_of_a_shared_token_is_a_client(new_cluster):
@@ -135,7 +135,7 @@ def test_each_certificate_of_a_shared_token_is_a_client(new_cluster):
         with Session(node, context) as session:
             assert session.request("GET", "/v1/status").status == 200
 
-    names = [client.get("certificate") for client in listed_with_uses(node, "any")["clients"]]
+    names = [client.get("certificate") for client in clients_of(node, "any")]
     assert names == [None, "forgotten job"]
     assert "127.0.0.1 with the certificate forgotten job\n" in printed(node)
 
