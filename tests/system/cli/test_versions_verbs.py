@@ -589,6 +589,30 @@ def index_of(key, *versions):
     return {"key": key, **first, "versions": versions}
 
 
+def test_export_reads_values_in_batches(keys):
+    keys.keep()
+    values = {f"{number:03}": f"old {number}" for number in range(300)}
+    values |= {f"large/{number}": f"{number}" * 300_000 for number in range(3)}
+    for _ in range(2):  # The second write only repeats each version.
+        for name, value in values.items():
+            keys.node.put(keys / name, value)
+    time.sleep(0.002)
+    until = f"@{time.time():.3f}"
+    keys.put("000", "new")
+
+    def requests_count():
+        metrics = keys.node.metrics()
+        return sum(
+            count
+            for name, count in metrics.items()
+            if re.match('trilith_http_requests_total.*"versions"', name)
+        )
+
+    before = requests_count()
+    assert keys.state("--until", until) == values
+    assert 0 < requests_count() - before < 20
+
+
 def fake_node(indexes, rules=lambda node: READY, value="v"):
     def respond(node, method, path, body):
         if path.startswith("/v1/version-rules"):
