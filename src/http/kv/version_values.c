@@ -11,7 +11,7 @@
 #include "trilith/base/base64.h"
 
 constexpr size_t ITEMS_MAX = 1000;
-constexpr size_t ROUND_ITEMS_MAX = TABLETS_COUNT; /* the limit of exchange_fetch() */
+constexpr size_t ROUND_ITEMS_MAX = TABLETS_COUNT; /* the most fetches of an exchange */
 /* No round begins after this time, so that a distant leader does not make the client time out. */
 constexpr uint64_t BATCH_NS = 1'000'000'000;
 
