@@ -41,13 +41,8 @@ static struct past_choice judge(struct past_point point, const struct trilith_ve
     const struct trilith_version *version = &index->versions[later_count];
     if (!version_is_present(version)) return (struct past_choice){.verdict = PAST_ABSENT};
     if (version->has_expiry || version->change == TRILITH_CHANGE_TOUCH)
-        return (struct past_choice){.verdict = PAST_EXPIRING, .revision = version->revision};
-
-    const bool is_repeat = version->is_repeated && later_count + 1 < index->versions_count;
-    return (struct past_choice){.verdict = version->is_purged ? PAST_PURGED : PAST_PRESENT,
-                                .revision = version->revision,
-                                .value_revision = version[is_repeat ? 1 : 0].revision,
-                                .value_bytes = version->value_bytes};
+        return (struct past_choice){PAST_EXPIRING, version->revision};
+    return (struct past_choice){version->is_purged ? PAST_PURGED : PAST_PRESENT, version->revision};
 }
 
 static void parts_add(struct past_parts *parts, const struct trilith_version *version)

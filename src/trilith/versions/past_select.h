@@ -36,9 +36,6 @@ enum past_verdict {
 struct past_choice {
     enum past_verdict verdict;
     uint64_t revision; /* the key's revision, if it is present, expiring or purged; otherwise 0 */
-    /* For a present key, the version that has its value, and the size of that value. */
-    uint64_t value_revision;
-    size_t value_bytes;
 };
 
 struct past_parts {

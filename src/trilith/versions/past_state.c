@@ -120,6 +120,17 @@ struct reading {
     struct past_select select;
 };
 
+/* Finds the value of a key's chosen version. A write that has only repeated a version has none. */
+static void locate_value(struct past_key *key, const struct trilith_version_index *index)
+{
+    for (size_t i = 0; i < index->versions_count && key->value_revision == 0; i++) {
+        const struct trilith_version *version = &index->versions[i];
+        if (version->revision > key->choice.revision || version->is_repeated) continue;
+        key->value_revision = version->revision;
+        key->value_bytes = version->value_bytes;
+    }
+}
+
 static void reading_add(struct reading *reading, const struct trilith_version_index *index)
 {
     /* The versions of a marker are displaced long before any other. */
@@ -131,7 +142,9 @@ static void reading_add(struct reading *reading, const struct trilith_version_in
     struct past_state *state = reading->state;
     void *key = memcpy(xmalloc(index->key_bytes + 1), index->key, index->key_bytes + 1);
     state->keys = array_grow(state->keys, state->keys_count, sizeof *state->keys);
-    state->keys[state->keys_count++] = (struct past_key){key, index->key_bytes, choice};
+    struct past_key *added = &state->keys[state->keys_count++];
+    *added = (struct past_key){.key = key, .key_bytes = index->key_bytes, .choice = choice};
+    if (choice.verdict == PAST_PRESENT) locate_value(added, index);
 }
 
 /* Judges the transactions once all indexes are known. Returns false if the point separates one. */

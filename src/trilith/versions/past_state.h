@@ -18,6 +18,9 @@ struct past_key {
     uint8_t *key; /* owned by the state */
     size_t key_bytes;
     struct past_choice choice;
+    /* For a present key, the version that has its value, and the size of that value. */
+    uint64_t value_revision;
+    size_t value_bytes;
 };
 
 struct past_state {

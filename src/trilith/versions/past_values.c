@@ -53,10 +53,10 @@ static void plan_batch(struct past_values *values, struct strbuf *body)
 
         [[gnu::cleanup(json_decrefp)]] json_t *item = json_object();
         cli_encode(item, "key", "key_encoding", key->key, key->key_bytes);
-        cli_json_put_number(item, "revision", key->choice.value_revision);
+        cli_json_put_number(item, "revision", key->value_revision);
         strbuf_add(body, bytes_of(body->count == 0 ? "{\"items\":[" : ","));
         cli_json_add_compact(body, item);
-        bytes += key->key_bytes + key->choice.value_bytes;
+        bytes += key->key_bytes + key->value_bytes;
     }
     strbuf_add(body, bytes_of("]}"));
 }
@@ -86,7 +86,7 @@ static int read_batch(struct past_values *values, uint32_t first)
         const struct trilith_item *item = &page->items[i];
         const uint32_t index = index_of(values->state, bytes_make(item->key, item->key_bytes));
         if (is_in_batch(values, index) && item->value != NULL &&
-            item->revision == values->state->keys[index].choice.value_revision) {
+            item->revision == values->state->keys[index].value_revision) {
             values->items[index - values->first] = item;
         }
     }
