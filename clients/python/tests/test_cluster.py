@@ -450,7 +450,7 @@ class Processes(Base):
         self.assertEqual(next(watch).key, b"k")
 
     def test_a_call_is_canceled_by_an_interruption_before_it_waits(self):
-        watch, loop = self.db.watch(), self.db._thread._loop
+        holder, loop = self.db.lock("k", ttl=60), self.db._thread._loop
 
         def submit_and_interrupt(callback):
             del loop.call_soon_threadsafe
@@ -458,10 +458,9 @@ class Processes(Base):
             raise KeyboardInterrupt
 
         loop.call_soon_threadsafe = submit_and_interrupt
-        self.assertRaises(KeyboardInterrupt, next, watch)
-        self.db.put("first", "")
-        self.db.put("second", "")
-        self.assertEqual(next(watch).key, b"first")
+        self.assertRaises(KeyboardInterrupt, self.db.lock, "k", ttl=60)
+        holder.close()
+        self.assertGreater(self.db.lock("k", wait=30).fence, holder.fence)
 
     def test_a_child_has_its_own_sessions_and_leaves_the_lock(self):
         self.run_script(

@@ -32,6 +32,8 @@ from trilith import (
     aio,
     txn,
 )
+from trilith._endpoints import Endpoint
+from trilith._io.loop import LoopIo
 
 CASES = json.loads((pathlib.Path(__file__).parents[2] / "cases.json").read_bytes())
 OK = CASES["responses"]["ok"]
@@ -293,7 +295,7 @@ class SharedCases(Base):
     def test_etags(self):
         for case in CASES["etags"]:
             self.assertEqual(
-                _data.item_of_response(b"k", {"ETag": case["etag"]}, b"").revision,
+                _data.item_of_response(b"k", {"etag": case["etag"]}, b"").revision,
                 int(case["revision"]),
             )
 
@@ -470,8 +472,6 @@ class Requests(Base):
         return put, reader, writer
 
     async def test_a_connection_ends_with_a_response_during_the_upload(self):
-        # aiohttp 3.8 logs an exception whenever a connection ends with a full send buffer.
-        asyncio.get_running_loop().set_exception_handler(lambda *_: None)
         put, _, writer = await self.begin_upload()
         with mock.patch.object(
             _http.Pool, "discard", autospec=True, side_effect=_http.Pool.discard
@@ -530,12 +530,11 @@ class Requests(Base):
 
     async def test_a_closed_connection_does_not_keep_its_socket(self):
         server = await self.server("ok")
-        connection = _http.Connection(
-            _http.Endpoint(f"http://{server.address}"), SimpleNamespace(tls=None, token=None)
-        )
+        credentials = SimpleNamespace(tls=None, token=None)
+        connection = _http.Connection(Endpoint(f"http://{server.address}"), credentials, LoopIo())
         await connection.request("GET", "/", {}, None, 300)
-        transport = weakref.ref(connection._connector.socket)
-        await connection.close()
+        transport = weakref.ref(connection._wire._transport)
+        connection.close()
         await server.has_disconnected.wait()
         gc.collect()
         self.assertIsNone(transport())
@@ -586,7 +585,7 @@ class Requests(Base):
             await write
 
     async def test_hostile_responses_are_errors_without_the_token(self):
-        self.patch(_http, "BODY_BYTES_MAX", 200000)
+        self.patch(_http.parser, "BODY_BYTES_MAX", 200000)
         bodies = (
             TOKEN,
             "[]",

@@ -5,10 +5,10 @@ import contextlib
 import functools
 import os
 import weakref
-from collections.abc import Awaitable, Callable, Iterator
-from typing import Concatenate, Generic, ParamSpec, Self, TypeVar
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
-from . import aio, txn
+from . import aio
 from ._data import Change, Item, Key
 from ._errors import Closed
 from ._leases import Renewed
@@ -18,6 +18,7 @@ from ._store import Scan
 from ._thread import ClientThread
 from ._transact import Draft, Runs, Writer, check_finished
 from ._versions import VersionIndex, VersionsScan
+from .txn import Condition, Operation, Result
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -32,15 +33,18 @@ class _Resource(Generic[ResourceT]):
         self._thread, self._inner = client._thread, inner
         self._was_entered = False
         try:
-            self._thread.run(inner.__aenter__)
+            self._run(inner.__aenter__)
         except BaseException:  # An interruption may come just after a lock was acquired.
             self.close()
             raise
 
+    def _run(self, begin: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        return self._thread.run(begin)
+
     def close(self) -> None:
         """Ends the watch or the mirror, revokes the lease, or releases the lock."""
         with contextlib.suppress(Closed):
-            self._thread.run(self._inner.close)
+            self._run(self._inner.close)
 
     def __enter__(self) -> Self:
         if self._was_entered:
@@ -90,7 +94,7 @@ class Lock(_Renewed[aio.Lock]):
         return self._inner.fence
 
     @property
-    def held(self) -> txn.Condition:
+    def held(self) -> Condition:
         """The condition that this holder still has the lock."""
         return self._inner.held
 
@@ -102,18 +106,26 @@ class Watch(_Resource[aio.Watch], Iterator[Change]):
     @property
     def position(self) -> str | None:
         """The position after the last revision whose changes have all been yielded."""
-        return self._inner.position
+        if self._thread.is_inherited:
+            return self._inner.position
+        with self._thread.state_mutex:
+            return self._inner.position
+
+    def _run(self, begin: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        return self._thread.run_here(begin)
 
     def __next__(self) -> Change:
-        try:
-            return self._thread.run(self._inner.__anext__)
-        except StopAsyncIteration:
-            raise StopIteration from None
+        self._thread.check_usable()
+        with self._thread.state_mutex:
+            change = self._inner._take_change()
+        if change := change or self._run(self._inner._next_change):
+            return change
+        raise StopIteration
 
     def next_revision(self) -> list[Change]:
         """Waits for the next revision, and returns its changes together. The list is empty if the
         watch is closed."""
-        return self._thread.run(self._inner.next_revision)
+        return self._run(self._inner.next_revision)
 
 
 class Mirror(_Resource[aio.Mirror]):
@@ -153,40 +165,49 @@ class Transaction(Writer):
 
     def get(self, key: Key) -> bytes | None:
         """Returns the value after the transaction's own writes, or None if the key is absent."""
-        return self._thread.run(lambda: self._draft.get(key))
+        return self._thread.run_here(lambda: self._draft.get(key))
+
+
+def _pages(
+    client: "Client", thread: ClientThread, next_page: Callable[[], Coroutine[Any, Any, list[T]]]
+) -> Iterator[T]:
+    """Yields the elements of all pages. The reference to the client keeps it open."""
+    while page := thread.run_here(next_page):
+        yield from page
 
 
 def _items(client: "Client", scan: Scan) -> Iterator[Item]:
-    while page := client._thread.run(scan.next_page):
-        yield from page
+    return _pages(client, client._thread, scan.next_page)
 
 
 def _indexes(client: "Client", scan: VersionsScan) -> Iterator[VersionIndex]:
-    while page := client._thread.run(scan.next_page):
-        yield from page
+    return _pages(client, client._thread, scan.next_page)
 
 
 def _awaiting(
-    method: Callable[Concatenate[aio.Client, P], Awaitable[T]]
+    method: Callable[Concatenate[aio.Client, P], Coroutine[Any, Any, T]]
 ) -> Callable[Concatenate["Client", P], T]:
     """Returns a method with the same parameters that waits for the result."""
 
     def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
         thread = self._thread
-        return thread.run(lambda: method(thread.client, *args, **kwargs))
+        return thread.run_here(lambda: method(thread.direct, *args, **kwargs))
 
     functools.update_wrapper(call, method)
     return call
 
 
 def _wrapping(
-    method: Callable[Concatenate[aio.Client, P], InnerT], wrap: Callable[["Client", InnerT], T]
+    method: Callable[Concatenate[aio.Client, P], InnerT],
+    wrap: Callable[["Client", InnerT], T],
+    in_background: bool = False,
 ) -> Callable[Concatenate["Client", P], T]:
     """Returns a method with the same parameters that gives the resulting object a blocking
-    interface."""
+    interface. With `in_background`, the object runs in the client's event loop."""
 
     def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return wrap(self, method(self._thread.client, *args, **kwargs))
+        client = self._thread.client if in_background else self._thread.direct
+        return wrap(self, method(client, *args, **kwargs))
 
     functools.update_wrapper(call, method)
     return call
@@ -222,30 +243,42 @@ class Client:
     count = _awaiting(aio.Client.count)
     delete_range = _awaiting(aio.Client.delete_range)
     checkpoint = _awaiting(aio.Client.checkpoint)
-    txn = _awaiting(aio.Client.txn)
     versions = _awaiting(aio.Client.versions)
     get_version = _awaiting(aio.Client.get_version)
     scan = _wrapping(aio.Client.scan, _items)
     versions_scan = _wrapping(aio.Client.versions_scan, _indexes)
     watch = _wrapping(aio.Client.watch, Watch)
-    mirror = _wrapping(aio.Client.mirror, Mirror)
-    lease = _wrapping(aio.Client.lease, Lease)
-    lock = _wrapping(aio.Client.lock, Lock)
+    mirror = _wrapping(aio.Client.mirror, Mirror, in_background=True)
+    lease = _wrapping(aio.Client.lease, Lease, in_background=True)
+    lock = _wrapping(aio.Client.lock, Lock, in_background=True)
+
+    def txn(
+        self,
+        *,
+        when: Iterable[Condition] = (),
+        then: Iterable[Operation] = (),
+        otherwise: Iterable[Operation] = (),
+    ) -> Result:
+        """Atomically executes `then` if all conditions in `when` hold, and `otherwise` if not."""
+        # The application's generators may wait, which they must not do with the client's mutex.
+        when, then, otherwise = list(when), list(then), list(otherwise)
+        thread = self._thread
+        return thread.run_here(lambda: thread.direct.txn(when=when, then=then, otherwise=otherwise))
 
     def transact(self, function: Callable[[Transaction], T]) -> T:
         """Runs the function as a serializable transaction, again after each conflict, and returns
         its result."""
         thread = self._thread
-        runs = Runs(thread.client._transport)
+        runs = Runs(thread.direct._transport)
         while True:
             try:
                 result = function(Transaction(runs.draft, thread))
                 check_finished(result)
             except Exception:
-                if thread.run(lambda: runs.finish(has_raised=True)):
+                if thread.run_here(lambda: runs.finish(has_raised=True)):
                     raise
             else:
-                if thread.run(lambda: runs.finish(has_raised=False)):
+                if thread.run_here(lambda: runs.finish(has_raised=False)):
                     return result
 
     def close(self) -> None:

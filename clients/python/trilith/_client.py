@@ -1,9 +1,11 @@
 """The client for asyncio."""
 
+import copy
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Self, TypeVar
 
 from ._data import Key, Value
+from ._io import Io
 from ._leases import Lease, Lock
 from ._mirror import Mirror
 from ._settings import Path, Settings, make_settings
@@ -21,6 +23,12 @@ class Client(Store):
     def __init__(self, settings: Settings) -> None:
         super().__init__(Transport(settings))
         self.settings = settings
+
+    def _through(self, io: Io) -> Self:
+        """Returns a client with the same state, whose coroutines wait through `io`."""
+        client = copy.copy(self)
+        client._transport = self._transport.through(io)
+        return client
 
     async def transact(self, function: Callable[[Transaction], Awaitable[T]]) -> T:
         """Runs the function as a serializable transaction, again after each conflict, and returns

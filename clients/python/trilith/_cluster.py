@@ -6,6 +6,7 @@ from typing import Any
 
 from ._endpoints import Endpoint
 from ._errors import ClusterChanged
+from ._io.loop import call_in
 from ._replicas import Replicas
 from ._routes import Routes
 
@@ -33,8 +34,8 @@ class Cluster:
 
     def mark_replaced(self) -> None:
         self.is_replaced = True
-        for task in self._dependents:
-            task.cancel()
+        for task in list(self._dependents):
+            call_in(task.get_loop(), task.cancel)
 
 
 def _changed() -> ClusterChanged:

@@ -1,8 +1,9 @@
 """Keys and values, and their forms in URLs, headers and JSON."""
 
 import base64
+import binascii
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal, TypeAlias
 from urllib.parse import quote_from_bytes
@@ -15,6 +16,7 @@ _MARKERS = {"key": "key_encoding", "value": "encoding", "next": "next_encoding"}
 # Proxies may resolve empty segments and dots, decode twice, or refuse control characters and bytes
 # that are not UTF-8.
 _UNSAFE_IN_PATH = re.compile(r"(^|/)\.{0,2}(/|$)|[\x00-\x1f\x7f#%;?\\\udc80-\udcff]")
+_ETAG = re.compile(r'(?:W/)?"(\d+)(?:-\w+)?"')  # Proxies that compress change the tag.
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +43,12 @@ class Change:
     revision: int
     expired: bool
     previous: Item | None
+
+
+# A frozen dataclass takes several times as long to construct as a plain object. Scans and watches
+# therefore fill an object with the same slots, and then change its class.
+_BlankItem: Any = type("_BlankItem", (), {"__slots__": vars(Item)["__slots__"]})
+_BlankChange: Any = type("_BlankChange", (), {"__slots__": vars(Change)["__slots__"]})
 
 
 def key_bytes(key: Key) -> bytes:
@@ -104,41 +112,51 @@ def decode(name: str, members: Json) -> bytes:
     missing."""
     text: str = members.get(name, "")
     return (
-        base64.b64decode(text, validate=True)
+        binascii.a2b_base64(text, strict_mode=True)
         if members.get(_MARKERS[name]) == "base64"
         else text.encode()
     )
 
 
-def item_of_json(key: bytes, members: Json) -> Item:
-    return Item(
-        key,
-        decode("value", members),
-        int(members["revision"]),
-        members.get("content_type"),
-        members.get("ttl"),
-        members.get("lease"),
-        members.get("folder", False),
-    )
+def items_of_json(objects: Iterable[Json]) -> list[Item]:
+    """Returns the items of a page. This loop decides the speed of a scan, so it avoids calls."""
+    items = []
+    for members in objects:
+        item = _BlankItem()
+        item.revision = +members["revision"]  # The sign refuses whatever is not a number.
+        if len(members) == 5 and members.get("encoding") == "utf-8" and "version" in members:
+            item.key, item.value = members["key"].encode(), members["value"].encode()
+            item.content_type = item.ttl = item.lease = None
+            item.is_folder = False
+        else:
+            item.key, item.value = decode("key", members), decode("value", members)
+            item.content_type = members.get("content_type")
+            item.ttl, item.lease = members.get("ttl"), members.get("lease")
+            item.is_folder = members.get("folder", False)
+        item.__class__ = Item
+        items.append(item)
+    return items
 
 
 def item_of_response(key: bytes, headers: Mapping[str, str], body: bytes) -> Item:
-    # Proxies that compress change the tag.
-    [revision] = re.findall(r'^(?:W/)?"(\d+)(?:-\w+)?"$', headers["ETag"])
-    ttl = int(headers["Trilith-TTL"]) if "Trilith-TTL" in headers else None
+    """Returns the item of a get. The names of the headers are in lower case."""
+    if not (etag := _ETAG.fullmatch(headers["etag"])):
+        raise ValueError("the ETag is not a revision")
+    ttl = int(headers["trilith-ttl"]) if "trilith-ttl" in headers else None
     return Item(
-        key, body, int(revision), headers.get("Content-Type"), ttl, headers.get("Trilith-Lease")
+        key, body, int(etag[1]), headers.get("content-type"), ttl, headers.get("trilith-lease")
     )
 
 
 def change_of_json(members: Json) -> Change:
-    key = decode("key", members)
-    previous = item_of_json(key, members["previous"]) if "previous" in members else None
-    return Change(
-        members["op"],
-        key,
-        decode("value", members),
-        int(members["revision"]),
-        members.get("expired", False),
-        previous,
-    )
+    change: Any = _BlankChange()
+    change.op, change.revision = members["op"], +members["revision"]
+    if members.get("encoding") == "utf-8" and "key_encoding" not in members:
+        change.key, change.value = members["key"].encode(), members["value"].encode()
+    else:
+        change.key, change.value = decode("key", members), decode("value", members)
+    change.expired, change.previous = members.get("expired", False), None
+    if "previous" in members:
+        [change.previous] = items_of_json([encode("key", change.key) | members["previous"]])
+    change.__class__ = Change
+    return change  # type: ignore[no-any-return]

@@ -29,7 +29,7 @@ async def shared_checkpoint(transport: Transport) -> str:
         # The error must count as seen even if all mirrors have been closed.
         cluster.checkpoint.add_done_callback(lambda task: task.cancelled() or task.exception())
     await asyncio.wait([request := cluster.checkpoint])
-    transport.tasks.check_usable()
+    transport.check_usable()
     return request.result()
 
 

@@ -9,8 +9,6 @@ import time
 from collections.abc import Coroutine, Generator, Iterator
 from typing import Any, Self, TypeVar
 
-from ._errors import Closed
-
 T = TypeVar("T")
 
 
@@ -32,23 +30,11 @@ def pauses() -> Iterator[float]:
 
 
 class Tasks:
-    """The background tasks of a client, which belong to the event loop that has first used the
-    client."""
+    """The background tasks of a client."""
 
     def __init__(self) -> None:
-        self._loop: asyncio.AbstractEventLoop | None = None
         self._running: set[asyncio.Task[Any]] = set()
         self.is_closed = False
-
-    def check_usable(self) -> None:
-        if self.is_closed:
-            raise Closed("closed", "the client is closed")
-        if self._loop is not asyncio.get_running_loop():
-            if self._loop is not None:
-                raise RuntimeError(
-                    "the client belongs to another event loop; create a client for each loop"
-                )
-            self._loop = asyncio.get_running_loop()
 
     def start(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(coroutine)

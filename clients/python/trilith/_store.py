@@ -10,8 +10,8 @@ from ._data import (
     Key,
     Value,
     decode,
-    item_of_json,
     item_of_response,
+    items_of_json,
     key_bytes,
     key_target,
     target,
@@ -39,12 +39,12 @@ _Page: TypeAlias = tuple[list[Item], int, bytes | None]  # the items, their coun
 
 def _decode_page(response: Response) -> _Page:
     page = json.loads(response.body)
-    items = [item_of_json(decode("key", item), item) for item in page.get("items", ())]
+    items = items_of_json(page.get("items", ()))
     return items, int(page["count"]), None if page["next"] is None else decode("next", page)
 
 
 def _decode_page_and_revision(response: Response) -> tuple[_Page, int]:
-    return _decode_page(response), int(response.headers.get("Trilith-Revision", 0))
+    return _decode_page(response), int(response.headers.get("trilith-revision", 0))
 
 
 def lease_grant(ttl: int, tag: Key | None) -> Request[str]:

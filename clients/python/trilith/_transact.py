@@ -1,7 +1,6 @@
 """Optimistic transactions: a function reads keys, and its writes are committed if these keys have
 not changed."""
 
-import asyncio
 import inspect
 import operator
 import re
@@ -18,6 +17,7 @@ from ._errors import (
     NotFound,
     TrilithError,
 )
+from ._io.turns import Turns
 from ._runtime import now, pauses
 from ._store import Store
 from ._transport import Transport
@@ -71,7 +71,7 @@ class Draft:
         self._deadline_max = deadline + transport.settings.timeout
         self._delayed_count = 0  # the number of pending reads that had to wait for their turn
         self._delayed_since = 0.0  # the time up to which their delay has been added to the deadline
-        self._beginning = asyncio.Lock()
+        self._beginning = Turns(1)
         self._has_begun = False
         self._position: str | None = None  # the checkpoint of all reads so far
         self._has_lost_position = False
@@ -97,7 +97,8 @@ class Draft:
         name = key_bytes(key)
         write = self.writes.get(name)
         if name in self.reads or (write and write.json["op"] != "incr") or self.failure:
-            await asyncio.sleep(0)  # A loop over cached values must not block other tasks.
+            # A loop over cached values must not block other tasks.
+            await self._transport.io.sleep(0)
         else:
             read = self._read_delayed if self._transport.is_busy else self._read
             # A concurrent read may finish first.
@@ -122,11 +123,14 @@ class Draft:
             since, self._delayed_since = self._delayed_since, now()
             self._deadline = min(self._deadline + self._delayed_since - since, self._deadline_max)
 
+    async def _begin(self) -> None:
+        if not self._has_begun and not await self._transport.has_shards():
+            self._position = await self.store.checkpoint()
+        self._has_begun = True
+
     async def _read(self, key: bytes) -> Item | None:
-        async with self._beginning:
-            if not self._has_begun and not await self._transport.has_shards():
-                self._position = await self.store.checkpoint()
-            self._has_begun = True
+        if not self._has_begun:
+            await self._beginning.run(self._transport.io, self._begin)
         try:
             return await self.store.get_item(key, at=self._position)
         except ClusterChanged:
@@ -138,7 +142,7 @@ class Draft:
     async def _check_run(self) -> None:
         """Raises Conflict if the timeout has passed, or if a check is due and finds a changed
         key."""
-        self._transport.tasks.check_usable()
+        self._transport.check_usable()
         if now() >= self._deadline:
             self.failure = Conflict("timeout", "the transaction has not ended within the timeout")
         if not self.failure and (self._has_lost_position or now() >= self._check_at):
@@ -209,7 +213,7 @@ class Runs:
             raise self.draft.failure or Conflict(
                 "conflict", "other clients have kept changing the keys that the transaction reads"
             )
-        await asyncio.sleep(next(self._pauses))
+        await self._transport.io.sleep(next(self._pauses))
         self.draft = Draft(self._transport, self._deadline)
         return False
 

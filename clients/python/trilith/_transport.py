@@ -3,7 +3,6 @@ endpoint in turn. Before that, a get may be offered to a follower."""
 
 import asyncio
 import contextlib
-import copy
 import json
 import math
 from collections.abc import Awaitable, Callable, Hashable
@@ -13,8 +12,19 @@ from typing import Any, Generic, Literal, Self, TypeVar
 from ._admission import Latencies, needed_seconds, overloaded
 from ._cluster import Cluster, ClusterTracker
 from ._endpoints import Endpoint, Endpoints
-from ._errors import MALFORMED, AccessDenied, OutcomeUnknown, TrilithError, Unavailable, error_of
+from ._errors import (
+    MALFORMED,
+    AccessDenied,
+    Closed,
+    OutcomeUnknown,
+    TrilithError,
+    Unavailable,
+    error_of,
+)
 from ._http import Connection, Pool, Response
+from ._io import Io
+from ._io.loop import LoopIo, call_in
+from ._io.turns import Turns
 from ._renewals import Renewals
 from ._replicas import Replica
 from ._routes import tablet_of
@@ -87,6 +97,8 @@ class Transport:
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
+        self.loop_io = LoopIo()  # the Io of the background tasks
+        self.io: Io = self.loop_io  # the Io of this transport's requests
         self.tasks = Tasks()
         self.sessions = Sessions()
         self.pool = Pool(settings.credentials, self.sessions.abandon)
@@ -94,7 +106,7 @@ class Transport:
             "https" if settings.credentials.tls else "http", self.sessions.abandon
         )
         self.endpoints = Endpoints(settings.endpoints)
-        self._slots = asyncio.Semaphore(CONCURRENCY_MAX)
+        self._slots = Turns(CONCURRENCY_MAX)
         self._renewals = Renewals()
         self._latencies = Latencies()  # by the kind of request, and for renewals by tablet
         self._bound_cluster: Cluster | None = None
@@ -105,10 +117,16 @@ class Transport:
         """The cluster for which requests are meant."""
         return self._bound_cluster or self.tracker.current
 
+    def through(self, io: Io) -> Self:
+        """Returns a transport with the same state, whose coroutines wait through `io`."""
+        transport = object.__new__(type(self))  # Each request needs a copy, and copy() is slow.
+        transport.__dict__ = {**self.__dict__, "io": io}
+        return transport
+
     def bound(self) -> Self:
         """Returns a transport with the same state, whose requests fail once the present cluster is
         replaced. Whatever consists of several requests needs such a transport."""
-        transport = copy.copy(self)
+        transport = self.through(self.io)
         transport._bound_cluster = self.cluster
         return transport
 
@@ -117,6 +135,11 @@ class Transport:
         transport = self.bound()
         transport._is_background = True
         return transport
+
+    def check_usable(self) -> None:
+        if self.tasks.is_closed:
+            raise Closed("closed", "the client is closed")
+        self.io.check_caller()
 
     def check_cluster(self) -> None:
         """Raises ClusterChanged if the cluster is replaced, or if this is the application's first
@@ -129,7 +152,7 @@ class Transport:
     @property
     def is_busy(self) -> bool:
         """True if a further read or write would have to wait for its turn."""
-        return self._slots.locked()
+        return self._slots.is_full
 
     async def has_shards(self) -> bool:
         """Returns whether the cluster has shards. The result is cached."""
@@ -159,22 +182,26 @@ class Transport:
     async def call(self, request: Request[T]) -> T:
         """Returns the decoded response, after as many attempts as are needed and fit into the
         timeout."""
-        self.tasks.check_usable()
+        self.check_usable()
         # A node may close the connection during the upload, which would leave the outcome unknown.
         bytes_max = _TXN_BYTES_MAX if request.target == "/v1/txn" else _REQUEST_BYTES_MAX
         if request.body and len(request.body) > bytes_max:
             raise TrilithError("body_too_large", f"the request has more than {bytes_max} bytes")
         deadline = now() + self.settings.timeout
-        transport = self.bound()
+        transport = self if self._bound_cluster else self.bound()
         transport.check_cluster()
         if request.kind == "stream":
             return await _Call(transport, request, deadline).run()
         must_wait = self.is_busy
-        async with self._slots:
-            latency = self._latencies.get(request.kind)
-            if must_wait and deadline - now() < needed_seconds(self.settings.timeout, latency):
-                raise overloaded()
-            return await transport._run(request, deadline, request.kind)
+
+        def begin() -> Awaitable[T]:
+            if must_wait:
+                latency = self._latencies.get(request.kind)
+                if deadline - now() < needed_seconds(self.settings.timeout, latency):
+                    raise overloaded()
+            return transport._run(request, deadline, request.kind)
+
+        return await self._slots.run(self.io, begin)
 
     async def _run(self, request: Request[T], deadline: float, kind: Hashable) -> T:
         """Executes a request that has had its turn, and records its latency."""
@@ -184,7 +211,11 @@ class Transport:
         finally:
             self._latencies.record(kind, call.attempted_at, now())
 
-    async def refresh_replicas(self, key: bytes) -> None:
+    def begin_refresh_of_replicas(self, key: bytes) -> None:
+        background = self.in_background().through(self.loop_io)
+        call_in(self.loop_io.loop, lambda: self.tasks.start(background._refresh_replicas(key)))
+
+    async def _refresh_replicas(self, key: bytes) -> None:
         """Reads the replicas of all tablets, if possible from the key's leader. After a failure the
         previous replicas stay in use."""
         request: Request[list[Any]] = Request(
@@ -196,9 +227,9 @@ class Transport:
 
     def take_connection(self, endpoint: Endpoint) -> Connection:
         """Returns a connection to a resolved endpoint, which the caller must pass to attempt()."""
-        self.tasks.check_usable()
+        self.check_usable()
         self.settings.credentials.refresh()
-        return self.pool.take(endpoint)
+        return self.pool.take(endpoint, self.io)
 
     async def attempt(
         self,
@@ -253,7 +284,7 @@ class Transport:
             request.kind == "stream",
             silence,
         )
-        id = response.headers.get("Trilith-Cluster")
+        id = response.headers.get("trilith-cluster")
         is_endpoint = connection.origin in self.settings.endpoints
         if self.tracker.is_foreign(cluster, id, response.status, is_endpoint):
             # A request that was sent before the client knew its cluster is not refused.
@@ -264,7 +295,7 @@ class Transport:
         if (
             request.key
             and self.settings.routing
-            and (leader := response.headers.get("Trilith-Leader"))
+            and (leader := response.headers.get("trilith-leader"))
         ):
             cluster.routes.learn(request.key, leader)
         if response.status < 500 and response.status != 401:
@@ -282,7 +313,7 @@ class Transport:
         try:
             if not (expected := self.cluster.long_id):
                 own = self.take_connection(
-                    await self.endpoints.resolve(self.endpoints.preferred, deadline)
+                    await self.endpoints.resolve(self.endpoints.preferred, deadline, self.io)
                 )
                 expected = await self.attempt(own, _CLUSTER_ID, None, deadline)
                 self.cluster.long_id = expected
@@ -291,14 +322,15 @@ class Transport:
             )
         except TrilithError as error:
             raise Unavailable(error.code, error.message) from None
-        self.tasks.check_usable()
+        self.check_usable()
         if not connection.is_verified:
             self.cluster.long_id = None
             raise Unavailable("other_cluster", f"{connection.origin} belongs to another cluster")
 
     async def close(self) -> None:
         await self.tasks.close()
-        await self.pool.close()
+        self.pool.close()
+        await asyncio.sleep(0)  # The event loop closes its sockets in its next turn.
 
 
 class _Call(Generic[T]):
@@ -334,7 +366,7 @@ class _Call(Generic[T]):
         transport, began, self._endpoint = self._transport, now(), endpoint
         self.attempted_at = began
         self._endpoint = await transport.endpoints.resolve(
-            endpoint, min(began + seconds, self._deadline)
+            endpoint, min(began + seconds, self._deadline), transport.io
         )
         transport.cluster.check()
         connection = transport.take_connection(self._endpoint)  # This may abandon the sessions.
@@ -365,7 +397,7 @@ class _Call(Generic[T]):
         replicas = transport.cluster.replicas
         try:
             if replicas.begin_get(now()):
-                transport.tasks.start(transport.in_background().refresh_replicas(key))
+                transport.begin_refresh_of_replicas(key)
             leader, follower = replicas.choose(tablet_of(key), now())
             if leader and follower:
                 try:
@@ -373,7 +405,7 @@ class _Call(Generic[T]):
                 except TrilithError as error:
                     if error.code == "not_found":
                         raise
-                    transport.endpoints.avoid(self._endpoint)
+                    transport.endpoints.avoid(self._endpoint, transport.io)
             attempts = self._try_leader_first()
             return await (_count_get(leader, attempts) if leader else attempts)
         finally:
@@ -407,7 +439,7 @@ class _Call(Generic[T]):
                 ):
                     raise
                 routes.record_failure(leader, 0 if error.status else now() - began)
-                self._transport.endpoints.avoid(self._endpoint)
+                self._transport.endpoints.avoid(self._endpoint, self._transport.io)
                 if now() >= self._deadline:
                     raise
         return await self._try_endpoints()
@@ -428,13 +460,13 @@ class _Call(Generic[T]):
             try:
                 return await self._attempt(endpoint, seconds)
             except TrilithError as error:
-                transport.tasks.check_usable()
+                transport.check_usable()
                 transport.tracker.record_failure(transport.cluster, self._endpoint, endpoints.all())
                 transport.cluster.check()
                 codes[self._endpoint] = error.code
                 if not self._may_retry(error, codes):
                     raise
-                endpoints.avoid(self._endpoint)
+                endpoints.avoid(self._endpoint, transport.io)
                 endpoint = endpoints.after(self._endpoint)
                 if error.code == "no_response":
                     seconds *= 2
@@ -445,7 +477,7 @@ class _Call(Generic[T]):
                     now() - began if error.status == 503 else 0
                 )
                 if tried % len(endpoints.all()) == 0:
-                    await asyncio.sleep(min(next(backoff), self._deadline - now()))
+                    await transport.io.sleep(min(next(backoff), self._deadline - now()))
                 if now() + needed >= self._deadline:
                     raise (reason or error) from None
 

@@ -3,6 +3,7 @@
 import asyncio
 import collections
 import contextlib
+import functools
 import json
 import re
 import weakref
@@ -11,19 +12,26 @@ from typing import TypeAlias
 
 from ._data import Change, Value, change_of_json, target
 from ._errors import MALFORMED, Compacted, TrilithError, error_of
-from ._http import Connection, Pool
+from ._http import Connection
+from ._io.turns import Turns
 from ._runtime import Resource, pauses
 from ._transport import Request, Transport
 
 SILENCE_SECONDS = 6.0  # the time without a line after which a watch leaves its node
 _PROGRESS_SECONDS = 2  # the longest interval between two lines from a healthy node
 
-_Line: TypeAlias = tuple[str, list[Change]]
+# Each change with the position before its revision, and the position after the last one.
+_Batch: TypeAlias = tuple[collections.deque[tuple[str | None, Change]], str | None]
 
 
-def _decode_line(line: bytes) -> _Line:
-    members = json.loads(line)
-    return str(members["position"]), [change_of_json(event) for event in members["events"]]
+def _decode_lines(lines: bytes, position: str | None) -> _Batch:
+    """Decodes lines that follow the position. One array is parsed much faster than its elements."""
+    changes: collections.deque[tuple[str | None, Change]] = collections.deque()
+    for line in json.loads(b"[%b]" % lines[:-1].replace(b"\n", b",")) or [{}]:
+        for event in line["events"]:
+            changes.append((position, change_of_json(event)))
+        position = str(line["position"])
+    return changes, position
 
 
 def parse_position(text: str) -> tuple[list[int], str]:
@@ -45,12 +53,6 @@ def has_reached(position: str, goal: str) -> bool:
     )
 
 
-def _discard_soon(loop: asyncio.AbstractEventLoop, pool: Pool, connection: Connection) -> None:
-    """Discards the connection from any thread, unless the event loop is closed already."""
-    with contextlib.suppress(RuntimeError):
-        loop.call_soon_threadsafe(pool.discard, connection)
-
-
 class Watch(Resource, AsyncIterator[Change]):
     """Yields each change of a key or a range once, in order. After Unavailable, the iteration can
     be continued."""
@@ -65,23 +67,32 @@ class Watch(Resource, AsyncIterator[Change]):
     ) -> None:
         self._transport, self._parameters = transport.bound(), parameters
         self._silence = min(silence or SILENCE_SECONDS, SILENCE_SECONDS)
-        self._before_line = self._after_line = since
-        # the remainder of the latest line
-        self._unread: collections.deque[Change] = collections.deque()
+        self._unread: collections.deque[tuple[str | None, Change]] = collections.deque()
+        self._after_unread = since  # the position after the last decoded line
+        self._last_line = b""  # a line that has ended the stream, and follows the unread changes
         self._connection: Connection | None = None
-        self._discard_connection: Callable[[], object] = lambda: None
-        self._reading = asyncio.Lock()
+        self._cancel_finalizer: Callable[[], object] = lambda: None
+        self._reading = Turns(1)
         self._is_closed = False
 
     @property
     def position(self) -> str | None:
         """The position after the last revision whose changes have all been yielded."""
-        return self._before_line if self._unread else self._after_line
+        return self._unread[0][0] if self._unread else self._after_unread
 
     async def __anext__(self) -> Change:
-        if not await self._fill():
-            raise StopAsyncIteration
-        return self._unread.popleft()
+        if change := self._take_change() or await self._next_change():
+            return change
+        raise StopAsyncIteration
+
+    def _take_change(self) -> Change | None:
+        """Returns the next change if that needs no wait."""
+        return self._unread.popleft()[1] if self._unread and not self._is_closed else None
+
+    async def _next_change(self) -> Change | None:
+        """Waits for the next change, or returns None if the watch is closed."""
+        await self._reading.run(self._transport.io, self._fill)
+        return self._take_change()
 
     async def next_revision(self) -> list[Change]:
         """Waits for the next revision, and returns its changes together. The list is empty if the
@@ -91,11 +102,18 @@ class Watch(Resource, AsyncIterator[Change]):
     async def _next_revision_before(self, goal: str | None) -> list[Change]:
         """Returns the changes of the next revision, or an empty list once the watch has reached the
         goal."""
-        return (
-            [self._unread.popleft() for _ in range(len(self._unread))]
-            if await self._fill(goal)
-            else []
-        )
+        if not self._unread:
+            await self._reading.run(self._transport.io, lambda: self._fill(goal))
+        if self._is_closed or self._has_reached(goal):
+            return []
+
+        changes, position = [], self.position
+        while self._unread and self._unread[0][0] == position:
+            changes.append(self._unread.popleft()[1])
+        return changes
+
+    def _has_reached(self, goal: str | None) -> bool:
+        return bool(goal and (position := self.position) and has_reached(position, goal))
 
     async def close(self) -> None:
         """Ends the watch, and any iteration over it."""
@@ -103,62 +121,77 @@ class Watch(Resource, AsyncIterator[Change]):
         self._disconnect()
 
     async def _open(self) -> None:
-        url = target("/v1/watch", since=self._after_line, **self._parameters)
-        line, response = await self._transport.call(
+        url = target("/v1/watch", since=self._after_unread, **self._parameters)
+        batch, response = await self._transport.call(
             Request(
                 "stream",
                 "GET",
                 url,
-                lambda response: (_decode_line(response.body), response),
+                lambda response: (_decode_lines(response.body, self._after_unread), response),
                 headers={"Trilith-Progress-Interval": str(_PROGRESS_SECONDS)},
             )
         )
-        self._connection = connection = response.connection
+        discard = functools.partial(self._transport.pool.discard, response.connection)
         # A loop over the watch may end with `break`, after which nobody can call close().
-        self._discard_connection = weakref.finalize(
-            self, _discard_soon, asyncio.get_running_loop(), self._transport.pool, connection
-        )
-        self._accept(line)
+        finalizer = weakref.finalize(self, self._transport.loop_io.deliver, discard)
+        self._cancel_finalizer = finalizer.detach
+        self._connection = response.connection
+        self._unread, self._after_unread = batch
         if self._is_closed:
             self._disconnect()
 
     def _disconnect(self) -> None:
-        self._discard_connection()
-        self._connection = None
+        connection, self._connection, self._last_line = self._connection, None, b""
+        if connection:
+            self._transport.pool.discard(connection)
+        self._cancel_finalizer()
 
-    def _accept(self, line: _Line) -> None:
-        self._before_line = self._after_line
-        self._after_line, changes = line
-        self._unread.extend(changes)
-
-    async def _fill(self, goal: str | None = None) -> bool:
-        """Waits until there is an unread change or the goal is reached. Returns False if the watch
-        is closed first."""
+    async def _fill(self, goal: str | None = None) -> None:
+        """Waits until there is an unread change, the goal is reached, or the watch is closed."""
         backoff, compacted_count = pauses(), 0
-        async with self._reading:
-            while not self._unread and not self._is_closed:
-                if goal and self._after_line and has_reached(self._after_line, goal):
-                    break
-                if self._transport.cluster.is_replaced:
-                    self._disconnect()
-                if (connection := self._connection) is None:
-                    await self._open()
-                    continue
-                line = await connection.next_line(self._silence) or b""
-                with contextlib.suppress(*MALFORMED):
-                    self._accept(_decode_line(line))
-                    compacted_count = 0
-                    continue
-                if self._is_closed:
-                    break
+        while not (self._unread or self._is_closed or self._has_reached(goal)):
+            if self._transport.cluster.is_replaced:
                 self._disconnect()
-                self._transport.sessions.abandon()
-                self._transport.endpoints.avoid(connection.endpoint)
-                # Other lasting errors recur as the response to the next request, but this one may
-                # follow a first line.
-                if isinstance(error := error_of(200, line), Compacted):
-                    compacted_count += 1
-                    if compacted_count >= len(self._transport.endpoints.all()):
-                        raise error
-                await asyncio.sleep(next(backoff))
-        return not self._is_closed
+            if (connection := self._connection) is None:
+                await self._open()
+                continue
+            if (last_line := await self._read(connection)) is None:
+                compacted_count = 0
+                continue
+            if self._is_closed:
+                break
+
+            self._disconnect()
+            self._transport.sessions.abandon()
+            self._transport.endpoints.avoid(connection.endpoint, self._transport.io)
+            # Other lasting errors recur as the response to the next request, but this one may
+            # follow a first line.
+            if isinstance(error := error_of(200, last_line), Compacted):
+                compacted_count += 1
+                if compacted_count >= len(self._transport.endpoints.all()):
+                    raise error
+            await self._transport.io.sleep(next(backoff))
+
+    async def _read(self, connection: Connection) -> bytes | None:
+        """Decodes the lines that have arrived. If the stream has ended instead, it returns the line
+        with the error, which may be empty."""
+        try:
+            lines = self._last_line or await connection.next_lines(self._silence)
+            if not (batch := self._decode(lines)):
+                start = lines.rfind(b"\n", 0, -1) + 1
+                if not (batch := self._decode(lines[:start])):
+                    return lines[start:]
+                self._last_line = lines[start:]
+            self._unread, self._after_unread = batch
+            return None
+        except asyncio.CancelledError:
+            raise
+        except BaseException:
+            # A signal handler has interrupted the work on lines, so they must be requested again.
+            self._disconnect()
+            raise
+
+    def _decode(self, lines: bytes) -> _Batch | None:
+        with contextlib.suppress(*MALFORMED):
+            return _decode_lines(lines, self._after_unread)
+        return None

@@ -71,6 +71,7 @@ def git_url(tmp_path_factory):
     path = tmp_path_factory.mktemp("repository")
     patterns = ".gitignore", "*.md", "*.json", "*.toml", "LICENSE", "clients/*/*.*"
     patterns += "clients/javascript/src/*", "clients/python/trilith/*.*", "src/*/local.mk"
+    patterns += ("clients/python/trilith/*/*.py",)
     npm.copy_files(Path(ROOT), path, *patterns)
     git = "git", "-C", path, "-c", "user.name=test", "-c", "user.email=test@example.org"
     for words in (["init"], ["add", "."], ["commit", "--no-gpg-sign", "-m", "test"]):

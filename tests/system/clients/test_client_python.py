@@ -54,6 +54,13 @@ def test_prepared_responses_are_handled():
     run_unit_tests("test_protocol")
 
 
+def test_both_interfaces_speak_http_and_survive_interruptions(tmp_path):
+    ca = Certificate(tmp_path, "ca")
+    server = Certificate(tmp_path, "server", ca)
+    files = f"{ca.file}:{server.file}:{server.key_file}"
+    run_unit_tests("test_connections", {**os.environ, "TRILITH_TEST_SERVER_FILES": files})
+
+
 def run_with_cluster(directory, name):
     ca = Certificate(directory, "ca")
     client = Certificate(directory, "client", ca)

@@ -36,7 +36,7 @@ from lib.secured import MIB, read
 pytestmark = [
     pytest.mark.tier(3),
     pytest.mark.timing("default"),
-    pytest.mark.needs("namespaces", "npm", "py:aiohttp", "py:xxhash"),
+    pytest.mark.needs("namespaces", "npm", "py:httptools", "py:xxhash"),
 ]
 
 ACCOUNTS_COUNT, BALANCE = 8, 1000

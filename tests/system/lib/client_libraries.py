@@ -36,9 +36,9 @@ class PythonLibrary:
 
     SOURCE = f"{ROOT}/clients/python"
     NEEDS = pytest.mark.needs(
-        "py:aiohttp", "py:build", "py:pip", "py:setuptools", "py:wheel", "py:xxhash"
+        "py:build", "py:httptools", "py:pip", "py:setuptools", "py:wheel", "py:xxhash"
     )
-    FILES = "*.*", "trilith/*.*"
+    FILES = "*.*", "trilith/*.*", "trilith/*/*.py"
 
     def __init__(self):
         inputs = sys.version, contents(Path(self.SOURCE), *self.FILES)
