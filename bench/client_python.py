@@ -202,7 +202,6 @@ def main() -> None:
         host, port = etcd.leader().split(":")
         options = [("grpc.max_receive_message_length", MESSAGE_BYTES_MAX)]
         rival = importlib.import_module("etcd3").client(host, port, grpc_options=options)
-        stack.callback(rival.close)
         runner, concurrent = stack.enter_context(asyncio.Runner()), trilith.aio.connect(address)
         stack.callback(lambda: runner.run(concurrent.close()))
         ours = stack.enter_context(trilith.connect(address))

@@ -74,6 +74,19 @@ class Keys(Base):
             trilith.TrilithError, "body_too_large", self.db.put, "k", bytes(5 << 20)
         )
 
+    def test_a_scan_of_large_values_shows_one_moment(self):
+        sizes = dict(zip(b"abcdefghi", (600, 600, 600, 300, 0, 900, 600, 600, 600)))
+        for letter, size in sizes.items():
+            value, content_type = os.urandom(size << 10), "a/b" if letter % 2 else None
+            self.db.put(b"{t}%c" % letter, value, content_type=content_type)
+        with mock.patch.object(_store, "LARGE_BYTES", 1 << 30):
+            expected = list(self.db.scan())
+        self.assertTrue(list(self.db.scan(reverse=True, limit=4)) == expected[:-5:-1])
+
+        first = next(scan := self.db.scan())
+        self.db.delete_range(all_keys=True)
+        self.assertTrue([first, *scan] == expected and len(expected) == len(sizes))
+
     def test_large_transactions(self):
         # These values need base64, so the request is larger than the largest value.
         value = b"\xff" * 1800

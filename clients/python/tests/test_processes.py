@@ -76,6 +76,29 @@ class Scripts(Base):
             """,
         )
 
+    def test_waiting_greenlets_leave_the_sockets_alone_after_a_fork(self):
+        self.check_count(
+            2,
+            """
+            from gevent import monkey; monkey.patch_all()
+            import gevent, os, trilith
+            db = trilith.connect(timeout=60)
+            def read():
+                try:
+                    return next(watch).value
+                except trilith.Closed:
+                    return "closed"
+            watch = db.watch("n")
+            reader = gevent.spawn(read)
+            gevent.sleep(0)
+            if (pid := os.fork()) == 0:
+                db.incr("n")
+                os._exit(reader.get() != "closed")
+            assert monkey.get_original("os", "waitpid")(pid, 0)[1] == 0
+            assert (reader.get(), db.incr("n"), next(watch).value) == (b"1", 2, b"2")
+            """,
+        )
+
     def test_a_program_with_gevent_exits_while_the_thread_of_its_client_wakes_up(self):
         self.check_count(
             1,

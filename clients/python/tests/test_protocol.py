@@ -26,6 +26,7 @@ from trilith import (
     _replicas,
     _routes,
     _runtime,
+    _store,
     _transact,
     _transport,
     _watches,
@@ -295,7 +296,7 @@ class SharedCases(Base):
     def test_etags(self):
         for case in CASES["etags"]:
             self.assertEqual(
-                _data.item_of_response(b"k", {"etag": case["etag"]}, b"").revision,
+                _data.item_of_response(b"k", {b"etag": case["etag"].encode()}, b"").revision,
                 int(case["revision"]),
             )
 
@@ -645,6 +646,23 @@ class Scans(Base):
             await self.keys(self.client(server))
         self.assertEqual(self.positions(server), ["", "5", "5"])
         self.assertEqual(server.header("Trilith-Keep-History"), ["true", "", ""])
+
+    async def test_large_values_are_read_by_gets_until_a_small_one_follows(self):
+        large = {"key": "a", "value": "x" * _store.LARGE_BYTES, "revision": 1}
+        listed = {"key": "b", "bytes": _store.LARGE_BYTES, "revision": 2, "ttl": 9}
+        small = {"key": "c", "bytes": 1, "revision": 1}
+        server = await self.server(
+            page("a") | success(items=[large], count=1, next="a"),
+            success(items=[listed, small], count=2, next=None),
+            {"status": 200, "body": "raw"},
+            success(items=[small], count=1, next=None),
+            page("c"),
+        )
+        items = [item async for item in self.client(server).scan()]
+        self.assertEqual(
+            items[1:], [trilith.Item(b"b", b"raw", 2, ttl=9), trilith.Item(b"c", b"", 1)]
+        )
+        self.assertRegex(" ".join(server.targets()[2:]), "^/v1/kv/b.at=5 .*after=b.* .*after=b")
 
     async def test_only_one_page_is_wasted_with_shards(self):
         at_checkpoint = success(position="1.2"), page("b", revision=0)

@@ -12,6 +12,7 @@ from . import aio
 from ._data import Change, Item, Key
 from ._errors import Closed
 from ._leases import Renewed
+from ._native import unlock
 from ._runtime import Resource
 from ._settings import Settings
 from ._store import Scan
@@ -106,18 +107,19 @@ class Watch(_Resource[aio.Watch], Iterator[Change]):
     @property
     def position(self) -> str | None:
         """The position after the last revision whose changes have all been yielded."""
-        if self._thread.is_inherited:
-            return self._inner.position
-        with self._thread.state_mutex:
-            return self._inner.position
+        return self._inner.position
 
     def _run(self, begin: Callable[[], Coroutine[Any, Any, T]]) -> T:
         return self._thread.run_here(begin)
 
     def __next__(self) -> Change:
         self._thread.check_usable()
-        with self._thread.state_mutex:
-            change = self._inner._take_change()
+        try:
+            with self._thread.state_mutex:
+                change = self._inner._take_change()
+        except BaseException:
+            unlock(self._thread.state_mutex)  # See CallerIo.run().
+            raise
         if change := change or self._run(self._inner._next_change):
             return change
         raise StopIteration

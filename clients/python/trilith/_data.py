@@ -16,7 +16,7 @@ _MARKERS = {"key": "key_encoding", "value": "encoding", "next": "next_encoding"}
 # Proxies may resolve empty segments and dots, decode twice, or refuse control characters and bytes
 # that are not UTF-8.
 _UNSAFE_IN_PATH = re.compile(r"(^|/)\.{0,2}(/|$)|[\x00-\x1f\x7f#%;?\\\udc80-\udcff]")
-_ETAG = re.compile(r'(?:W/)?"(\d+)(?:-\w+)?"')  # Proxies that compress change the tag.
+_ETAG = re.compile(rb'(?:W/)?"(\d+)(?:-\w+)?"')  # Proxies that compress change the tag.
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class Change:
     previous: Item | None
 
 
-# A frozen dataclass takes several times as long to construct as a plain object. Scans and watches
+# A frozen dataclass takes several times as long to construct as a plain object. The decoders
 # therefore fill an object with the same slots, and then change its class.
 _BlankItem: Any = type("_BlankItem", (), {"__slots__": vars(Item)["__slots__"]})
 _BlankChange: Any = type("_BlankChange", (), {"__slots__": vars(Change)["__slots__"]})
@@ -138,14 +138,22 @@ def items_of_json(objects: Iterable[Json]) -> list[Item]:
     return items
 
 
-def item_of_response(key: bytes, headers: Mapping[str, str], body: bytes) -> Item:
-    """Returns the item of a get. The names of the headers are in lower case."""
-    if not (etag := _ETAG.fullmatch(headers["etag"])):
+def text_of(headers: Mapping[bytes, bytes], name: bytes) -> str | None:
+    """Returns the value of a header, whose name is given in lower case, or None without one."""
+    value = headers.get(name)
+    return None if value is None else value.decode("utf-8", "surrogateescape").rstrip(" \t")
+
+
+def item_of_response(key: bytes, headers: Mapping[bytes, bytes], body: bytes) -> Item:
+    if not (etag := _ETAG.fullmatch(headers[b"etag"].rstrip())):
         raise ValueError("the ETag is not a revision")
-    ttl = int(headers["trilith-ttl"]) if "trilith-ttl" in headers else None
-    return Item(
-        key, body, int(etag[1]), headers.get("content-type"), ttl, headers.get("trilith-lease")
-    )
+    item: Any = _BlankItem()
+    item.key, item.value, item.revision, item.is_folder = key, body, int(etag[1]), False
+    item.content_type = text_of(headers, b"content-type")
+    item.ttl = int(headers[b"trilith-ttl"]) if b"trilith-ttl" in headers else None
+    item.lease = text_of(headers, b"trilith-lease")
+    item.__class__ = Item
+    return item  # type: ignore[no-any-return]
 
 
 def change_of_json(members: Json) -> Change:

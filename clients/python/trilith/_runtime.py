@@ -3,6 +3,7 @@ must be closed."""
 
 import abc
 import asyncio
+import itertools
 import random
 import sys
 import time
@@ -21,12 +22,11 @@ def now() -> float:
 
 
 def pauses() -> Iterator[float]:
-    """Yields growing pauses in seconds. They are random, so that competing clients do not retry
+    """Returns growing pauses in seconds. They are random, so that competing clients do not retry
     together."""
-    limit = 0.02
-    while True:
-        yield random.uniform(0, limit)
-        limit = min(2 * limit, 0.2)
+    # A generator would run code when it is freed, where a KeyboardInterrupt gets lost.
+    limits = itertools.chain((0.02, 0.04, 0.08, 0.16), itertools.repeat(0.2))
+    return map(random.uniform, itertools.repeat(0), limits)
 
 
 class Tasks:

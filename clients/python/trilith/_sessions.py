@@ -5,6 +5,7 @@ its connections, so all sessions are abandoned when a connection is lost. If a c
 late, the nonce of its write keeps the cluster from taking the write for a retry.
 """
 
+import os
 import secrets
 import time
 from dataclasses import dataclass
@@ -28,7 +29,7 @@ class WriteId:
 def _draw_nonce() -> int:
     """Returns a number that differs between copies of this process. The number comes from the
     kernel, and includes the clock in case the kernel was copied too and has not reseeded yet."""
-    return (secrets.randbits(63) ^ time.time_ns()) or 1
+    return (int.from_bytes(os.urandom(8)) >> 1 ^ time.time_ns()) or 1
 
 
 class Sessions:

@@ -19,6 +19,7 @@ from ._data import (
 )
 from ._errors import Compacted, NotFound, VersionNotKept
 from ._http import Response
+from ._large_values import LARGE_BYTES, LargeValues
 from ._transport import Request, Transport, member
 from ._versions import VersionIndex, VersionsScan, decode_index
 from .txn import Condition, Operation, Result
@@ -28,6 +29,7 @@ T = TypeVar("T")
 PAGE_ITEMS = 1000
 _RANGE_SECONDS = 6.0  # more than the time for which a node works on a count before it responds
 _REVISION = member("revision", int)
+_encode_json = json.JSONEncoder(ensure_ascii=False, check_circular=False).encode
 _SCAN_COMPACTED = (
     "the history does not reach back to the beginning of the scan; use `trilith backup` for a "
     "consistent copy, or independent_pages=True to read each page at its own moment"
@@ -44,7 +46,7 @@ def _decode_page(response: Response) -> _Page:
 
 
 def _decode_page_and_revision(response: Response) -> tuple[_Page, int]:
-    return _decode_page(response), int(response.headers.get("trilith-revision", 0))
+    return _decode_page(response), int(response.headers.get(b"trilith-revision", 0))
 
 
 def lease_grant(ttl: int, tag: Key | None) -> Request[str]:
@@ -79,6 +81,7 @@ class Scan(AsyncIterator[Item]):
         self._position = position
         self._has_own_position = position is None and not is_independent
         self._after: bytes | None = None
+        self._large_values: LargeValues | None = None  # set while the values are large
         self._unread: list[Item] = []
 
     async def next_page(self) -> list[Item]:
@@ -91,6 +94,10 @@ class Scan(AsyncIterator[Item]):
                 self._left = 0
             elif self._left:
                 self._left -= len(items)
+            if self._position and items and len(items[-1].value) >= LARGE_BYTES:
+                self._large_values = self._large_values or LargeValues(
+                    self._transport, self._position, self._parameters
+                )
         return items
 
     async def _read_first(self) -> _Page:
@@ -110,6 +117,10 @@ class Scan(AsyncIterator[Item]):
 
     async def _read_next(self) -> _Page:
         try:
+            if self._large_values and self._after:
+                if item := await self._large_values.read_after(self._after):
+                    return [item], 1, item.key
+                self._large_values = None
             page, _ = await self._read({})
         except Compacted as error:
             if self._has_own_position and error.code == "compacted":
@@ -440,9 +451,8 @@ class Store:
             "else": [*otherwise],
         }
         clauses = [clause for part in parts.values() for clause in part]
-        body = json.dumps(
-            {name: [clause.json for clause in part] for name, part in parts.items()},
-            ensure_ascii=False,
+        body = _encode_json(
+            {name: [clause.json for clause in part] for name, part in parts.items()}
         )
         is_write = any(
             isinstance(clause, Operation) and clause.json["op"] != "get" for clause in clauses
@@ -452,7 +462,7 @@ class Store:
                 "write" if is_write else "read",
                 "POST",
                 "/v1/txn",
-                lambda response: Result.of_json(json.loads(response.body)),
+                lambda response: Result.of_json(json.loads(response.body.decode())),
                 body.encode(),
                 {"Content-Type": "application/json"},
                 clauses[0].key if clauses else None,

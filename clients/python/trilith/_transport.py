@@ -11,6 +11,7 @@ from typing import Any, Generic, Literal, Self, TypeVar
 
 from ._admission import Latencies, needed_seconds, overloaded
 from ._cluster import Cluster, ClusterTracker
+from ._data import text_of
 from ._endpoints import Endpoint, Endpoints
 from ._errors import (
     MALFORMED,
@@ -284,7 +285,7 @@ class Transport:
             request.kind == "stream",
             silence,
         )
-        id = response.headers.get("trilith-cluster")
+        id = text_of(response.headers, b"trilith-cluster")
         is_endpoint = connection.origin in self.settings.endpoints
         if self.tracker.is_foreign(cluster, id, response.status, is_endpoint):
             # A request that was sent before the client knew its cluster is not refused.
@@ -295,7 +296,7 @@ class Transport:
         if (
             request.key
             and self.settings.routing
-            and (leader := response.headers.get("trilith-leader"))
+            and (leader := text_of(response.headers, b"trilith-leader"))
         ):
             cluster.routes.learn(request.key, leader)
         if response.status < 500 and response.status != 401:

@@ -78,7 +78,11 @@ class Watch(Resource, AsyncIterator[Change]):
     @property
     def position(self) -> str | None:
         """The position after the last revision whose changes have all been yielded."""
-        return self._unread[0][0] if self._unread else self._after_unread
+        after_unread = self._after_unread  # It is read first, because another thread may advance.
+        try:
+            return self._unread[0][0]
+        except IndexError:
+            return after_unread
 
     async def __anext__(self) -> Change:
         if change := self._take_change() or await self._next_change():

@@ -56,7 +56,7 @@ def test_prepared_responses_are_handled():
 
 def test_both_interfaces_speak_http_and_survive_interruptions(tmp_path):
     ca = Certificate(tmp_path, "ca")
-    server = Certificate(tmp_path, "server", ca)
+    server = Certificate(tmp_path, "server", ca, hosts=("127.0.0.1", "::1"))
     files = f"{ca.file}:{server.file}:{server.key_file}"
     run_unit_tests("test_connections", {**os.environ, "TRILITH_TEST_SERVER_FILES": files})
 

@@ -29,7 +29,7 @@ _CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 class Response(NamedTuple):
     status: int
-    headers: Mapping[str, str]  # by names in lower case
+    headers: Mapping[bytes, bytes]  # by names in lower case
     body: bytes  # for a stream, the first line
     connection: "Connection"
 
@@ -118,8 +118,6 @@ class Connection:
         """Aborts the connection, because an orderly end of TLS would wait for a silent node."""
         self._wire.abort()
         self._parser.close()
-        self._tls = None  # Tracebacks keep this object until a garbage collection.
-        self._channel = self._wire
 
     def _message_of(
         self, method: str, target: str, headers: Mapping[str, str], body: bytes
@@ -128,7 +126,7 @@ class Connection:
         when it is read."""
         head = f"{method} {target} HTTP/1.1\r\n{self._common_headers}"
         for name, value in headers.items():
-            if _CONTROL_CHARACTER.search(value):
+            if not value.isprintable() and _CONTROL_CHARACTER.search(value):
                 raise ValueError(f"the header {name} must not contain control characters")
             head += f"{name}: {value}\r\n"
         if token := self._credentials.token:

@@ -19,13 +19,16 @@ class Parser:
     quotes nothing, because a proxy could repeat the token."""
 
     def __init__(self) -> None:
+        self._fields: dict[bytes, bytes] = {}  # the headers that are being parsed
+        self.on_header = self._fields.__setitem__  # A method in Python would be slower.
         self._parser: Any = httptools.HttpResponseParser(self)
         self.begin()
 
     def begin(self) -> None:
         """Prepares for the response to a new request."""
         self.status = 0  # 0 until the headers of the final response are complete
-        self.headers: dict[str, str] = {}  # by names in lower case
+        self.headers: dict[bytes, bytes] = {}  # by names in lower case
+        self._fields.clear()
         self.is_complete = False
         self.keeps_alive = False  # true if the connection can carry another request afterwards
         self._parts: list[bytes] = []
@@ -34,16 +37,15 @@ class Parser:
 
     def close(self) -> None:
         self._parser = None  # It refers to this object.
-        self._parts = []
 
     def feed(self, data: bytes) -> None:
         """Parses the next bytes of the connection, which are empty at its end."""
-        if self._parser is None or not data:
+        if (parser := self._parser) is None or not data:
             return self._end()
 
         self._head_bytes += len(data)
         try:
-            self._parser.feed_data(data)
+            parser.feed_data(data)
         except httptools.HttpParserCallbackError as error:
             # The callbacks raise nothing themselves, but a signal handler may run in them.
             raise error.__context__ or error from None
@@ -58,7 +60,7 @@ class Parser:
             raise ConnectionError(f"the response has more than {BODY_BYTES_MAX} bytes")
 
     def _end(self) -> None:
-        has_length = "content-length" in self.headers or "transfer-encoding" in self.headers
+        has_length = b"content-length" in self.headers or b"transfer-encoding" in self.headers
         if self._parser is None or not self.status or has_length:
             raise ConnectionError(_NOT_HTTP)
         self.is_complete, self.keeps_alive = True, False
@@ -70,7 +72,7 @@ class Parser:
 
     def take_lines(self, only_first: bool) -> bytes:
         """Returns the complete lines that have not been taken yet, which may be none."""
-        if not any(b"\n" in part for part in self._parts[self._searched_count :]):
+        if b"\n" not in b"".join(self._parts[self._searched_count :]):
             self._searched_count = len(self._parts)
             return b""
         body = self.take_body()
@@ -83,18 +85,13 @@ class Parser:
     def on_message_begin(self) -> None:
         self.keeps_alive = False
 
-    def on_header(self, name: bytes, value: bytes) -> None:
-        if not self.status:
-            text = value.decode("utf-8", "surrogateescape").rstrip(" \t")
-            self.headers[name.decode("latin-1").lower()] = text
-
     def on_headers_complete(self) -> None:
-        if self.status or self._parser is None:
+        if self.status or (parser := self._parser) is None:
             return
-        if (status := self._parser.get_status_code()) < 200:
-            self.headers = {}
-        else:
-            self.status, self.keeps_alive = status, self._parser.should_keep_alive()
+        if (status := parser.get_status_code()) >= 200:
+            self.status, self.keeps_alive = status, parser.should_keep_alive()
+            self.headers = {name.lower(): value for name, value in self._fields.items()}
+        self._fields.clear()
 
     def on_body(self, part: bytes) -> None:
         if not self.is_complete:

@@ -16,6 +16,7 @@ class Pool:
         self._on_loss = on_loss  # the function to call when an idle connection has ended
         self._all: set[Connection] = set()
         self._idle: dict[tuple[Endpoint, Io], list[Connection]] = {}
+        self._is_closed = False
 
     def take(self, endpoint: Endpoint, io: Io) -> Connection:
         """Returns a connection, which the caller must pass to release() or discard()."""
@@ -31,7 +32,7 @@ class Pool:
         return connection
 
     def release(self, connection: Connection) -> None:
-        if connection.is_finished:
+        if connection.is_finished or self._is_closed:
             self.discard(connection)
         else:
             self._idle.setdefault((connection.endpoint, connection.io), []).append(connection)
@@ -46,6 +47,7 @@ class Pool:
                 self.discard(connection)
 
     def close(self) -> None:
+        self._is_closed = True
         for connection in list(self._all):
             self.discard(connection)
 

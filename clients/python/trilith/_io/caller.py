@@ -165,6 +165,7 @@ class CallerIo:
                 self.check_process()  # Waiting greenlets continue in the child of a fork().
         except BaseException:
             self._cancel(coroutine)
+            unlock(mutex)  # Python 3.14 can interrupt `with` just after it has taken the mutex.
             raise
         finally:
             relock(mutex, depth)
