@@ -3,8 +3,8 @@
 
     builddir=build bench/client_python.py [LOAD...]
 
-Each library talks to the leader of three nodes of its own database. The table has the medians of the
-client's CPU time, which includes all its threads. A ratio above 1 is better for Trilith.
+Each library talks to the leader of three nodes of its own database. The table has the medians of
+the client's CPU time, which includes all its threads. A ratio above 1 is better for Trilith.
 """
 
 import argparse
@@ -82,10 +82,11 @@ class Blocking:
         return len({item.key: item.value for item in self.db.scan(prefix=load.prefix)})
 
     def transact(self, load: Load) -> int:
-        def rewrite(key: str, t: trilith.Transaction) -> None:
-            t.put(key, t.get(key) or b"")
+        def rewrite(key: str, t: trilith.Transaction) -> bool:
+            t.put(key, value := t.get(key) or b"")
+            return value == load.value
 
-        return len([self.db.transact(functools.partial(rewrite, key)) for key in load.keys])
+        return sum(self.db.transact(functools.partial(rewrite, key)) for key in load.keys)
 
     def watch(self, load: Load) -> int:
         with self.db.watch(prefix=load.prefix, since=self.since) as watch:
@@ -106,10 +107,11 @@ class Asyncio:
         return len({item.key: item.value async for item in self.db.scan(prefix=load.prefix)})
 
     async def transact(self, load: Load) -> int:
-        async def rewrite(key: str, t: trilith.aio.Transaction) -> None:
-            t.put(key, await t.get(key) or b"")
+        async def rewrite(key: str, t: trilith.aio.Transaction) -> bool:
+            t.put(key, value := await t.get(key) or b"")
+            return value == load.value
 
-        return len([await self.db.transact(functools.partial(rewrite, key)) for key in load.keys])
+        return sum([await self.db.transact(functools.partial(rewrite, key)) for key in load.keys])
 
     async def watch(self, load: Load) -> int:
         values = {}
@@ -162,10 +164,10 @@ def fill(load: Load, ours: Blocking, concurrent: Asyncio, rival: Rival) -> None:
             rival.db.transaction([], [rival.db.transactions.put(k, load.value) for k in keys], [])
 
 
-def cpu_ms(run: Callable[[], int], load: Load) -> float:
+def cpu_ms(run: Callable[[Load], int], load: Load) -> float:
     gc.collect()
     began = time.process_time()
-    count = run()
+    count = run(load)
     took = time.process_time() - began
     assert count == load.count, (load.name, count)
     return 1000 * took
@@ -176,8 +178,8 @@ def measure(
 ) -> list[float]:
     """Returns the median of each side. They take turns, and the first round does not count."""
     fill(load, *sides)
-    ours, concurrent, rival = (functools.partial(getattr(s, load.method), load) for s in sides)
-    runs: list[Callable[[], int]] = [ours, lambda: runner.run(concurrent()), rival]
+    ours, concurrent, rival = (getattr(side, load.method) for side in sides)
+    runs: list[Any] = [ours, lambda load: runner.run(concurrent(load)), rival]
     times = [[cpu_ms(run, load) for run in runs] for _ in range(1 + rounds)]
     return [statistics.median(column) for column in zip(*times[1:], strict=True)]
 

@@ -187,12 +187,11 @@ class Http(Base):
         text = "a HTTP/1.1\r\nAdded: 1\r\n\r\n"
         db = self.serve(default=[OK])
         db.put(text, text, lease=text)
+        db.get(text, at=text)
+        self.assertEqual(["\nAdded" in head for head in self.server.heads], [False, False])
         for character in "\r\n\0":
             self.assertRaises(ValueError, db.put, "k", "", content_type=f"a/b{character}Added: 1")
             self.assertRaises(ValueError, self.serve, token=f"a{character}Added:1")
-        db = self.serve(default=[OK])
-        db.get(text, at=text)
-        self.assertNotIn("\nAdded", self.server.heads[0])
 
     def test_an_address_may_be_ipv6(self):
         self.assertEqual(self.serve([OK], host="::1").get("k"), BODY)
