@@ -74,6 +74,19 @@ class Keys(Base):
             trilith.TrilithError, "body_too_large", self.db.put, "k", bytes(5 << 20)
         )
 
+    def test_a_scan_of_large_values_shows_one_moment(self):
+        sizes = dict(zip(b"abcdefghi", (600, 600, 600, 300, 0, 900, 600, 600, 600)))
+        for letter, size in sizes.items():
+            value, content_type = os.urandom(size << 10), "a/b" if letter % 2 else None
+            self.db.put(b"{t}%c" % letter, value, content_type=content_type)
+        with mock.patch.object(_store, "LARGE_BYTES", 1 << 30):
+            expected = list(self.db.scan())
+        self.assertTrue(list(self.db.scan(reverse=True, limit=4)) == expected[:-5:-1])
+
+        first = next(scan := self.db.scan())
+        self.db.delete_range(all_keys=True)
+        self.assertTrue([first, *scan] == expected and len(expected) == len(sizes))
+
     def test_large_transactions(self):
         # These values need base64, so the request is larger than the largest value.
         value = b"\xff" * 1800
@@ -450,7 +463,7 @@ class Processes(Base):
         self.assertEqual(next(watch).key, b"k")
 
     def test_a_call_is_canceled_by_an_interruption_before_it_waits(self):
-        watch, loop = self.db.watch(), self.db._thread._loop
+        holder, loop = self.db.lock("k", ttl=60), self.db._thread._loop
 
         def submit_and_interrupt(callback):
             del loop.call_soon_threadsafe
@@ -458,10 +471,9 @@ class Processes(Base):
             raise KeyboardInterrupt
 
         loop.call_soon_threadsafe = submit_and_interrupt
-        self.assertRaises(KeyboardInterrupt, next, watch)
-        self.db.put("first", "")
-        self.db.put("second", "")
-        self.assertEqual(next(watch).key, b"first")
+        self.assertRaises(KeyboardInterrupt, self.db.lock, "k", ttl=60)
+        holder.close()
+        self.assertGreater(self.db.lock("k", wait=30).fence, holder.fence)
 
     def test_a_child_has_its_own_sessions_and_leaves_the_lock(self):
         self.run_script(

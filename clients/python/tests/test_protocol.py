@@ -26,12 +26,15 @@ from trilith import (
     _replicas,
     _routes,
     _runtime,
+    _store,
     _transact,
     _transport,
     _watches,
     aio,
     txn,
 )
+from trilith._endpoints import Endpoint
+from trilith._io.loop import LoopIo
 
 CASES = json.loads((pathlib.Path(__file__).parents[2] / "cases.json").read_bytes())
 OK = CASES["responses"]["ok"]
@@ -293,7 +296,7 @@ class SharedCases(Base):
     def test_etags(self):
         for case in CASES["etags"]:
             self.assertEqual(
-                _data.item_of_response(b"k", {"ETag": case["etag"]}, b"").revision,
+                _data.item_of_response(b"k", {b"etag": case["etag"].encode()}, b"").revision,
                 int(case["revision"]),
             )
 
@@ -470,8 +473,6 @@ class Requests(Base):
         return put, reader, writer
 
     async def test_a_connection_ends_with_a_response_during_the_upload(self):
-        # aiohttp 3.8 logs an exception whenever a connection ends with a full send buffer.
-        asyncio.get_running_loop().set_exception_handler(lambda *_: None)
         put, _, writer = await self.begin_upload()
         with mock.patch.object(
             _http.Pool, "discard", autospec=True, side_effect=_http.Pool.discard
@@ -530,12 +531,11 @@ class Requests(Base):
 
     async def test_a_closed_connection_does_not_keep_its_socket(self):
         server = await self.server("ok")
-        connection = _http.Connection(
-            _http.Endpoint(f"http://{server.address}"), SimpleNamespace(tls=None, token=None)
-        )
+        credentials = SimpleNamespace(tls=None, token=None)
+        connection = _http.Connection(Endpoint(f"http://{server.address}"), credentials, LoopIo())
         await connection.request("GET", "/", {}, None, 300)
-        transport = weakref.ref(connection._connector.socket)
-        await connection.close()
+        transport = weakref.ref(connection._wire._transport)
+        connection.close()
         await server.has_disconnected.wait()
         gc.collect()
         self.assertIsNone(transport())
@@ -586,7 +586,7 @@ class Requests(Base):
             await write
 
     async def test_hostile_responses_are_errors_without_the_token(self):
-        self.patch(_http, "BODY_BYTES_MAX", 200000)
+        self.patch(_http.parser, "BODY_BYTES_MAX", 200000)
         bodies = (
             TOKEN,
             "[]",
@@ -646,6 +646,23 @@ class Scans(Base):
             await self.keys(self.client(server))
         self.assertEqual(self.positions(server), ["", "5", "5"])
         self.assertEqual(server.header("Trilith-Keep-History"), ["true", "", ""])
+
+    async def test_large_values_are_read_by_gets_until_a_small_one_follows(self):
+        large = {"key": "a", "value": "x" * _store.LARGE_BYTES, "revision": 1}
+        listed = {"key": "b", "bytes": _store.LARGE_BYTES, "revision": 2, "ttl": 9}
+        small = {"key": "c", "bytes": 1, "revision": 1}
+        server = await self.server(
+            page("a") | success(items=[large], count=1, next="a"),
+            success(items=[listed, small], count=2, next=None),
+            {"status": 200, "body": "raw"},
+            success(items=[small], count=1, next=None),
+            page("c"),
+        )
+        items = [item async for item in self.client(server).scan()]
+        self.assertEqual(
+            items[1:], [trilith.Item(b"b", b"raw", 2, ttl=9), trilith.Item(b"c", b"", 1)]
+        )
+        self.assertRegex(" ".join(server.targets()[2:]), "^/v1/kv/b.at=5 .*after=b.* .*after=b")
 
     async def test_only_one_page_is_wasted_with_shards(self):
         at_checkpoint = success(position="1.2"), page("b", revision=0)

@@ -3,13 +3,12 @@ must be closed."""
 
 import abc
 import asyncio
+import itertools
 import random
 import sys
 import time
 from collections.abc import Coroutine, Generator, Iterator
 from typing import Any, Self, TypeVar
-
-from ._errors import Closed
 
 T = TypeVar("T")
 
@@ -23,32 +22,19 @@ def now() -> float:
 
 
 def pauses() -> Iterator[float]:
-    """Yields growing pauses in seconds. They are random, so that competing clients do not retry
+    """Returns growing pauses in seconds. They are random, so that competing clients do not retry
     together."""
-    limit = 0.02
-    while True:
-        yield random.uniform(0, limit)
-        limit = min(2 * limit, 0.2)
+    # A generator would run code when it is freed, where a KeyboardInterrupt gets lost.
+    limits = itertools.chain((0.02, 0.04, 0.08, 0.16), itertools.repeat(0.2))
+    return map(random.uniform, itertools.repeat(0), limits)
 
 
 class Tasks:
-    """The background tasks of a client, which belong to the event loop that has first used the
-    client."""
+    """The background tasks of a client."""
 
     def __init__(self) -> None:
-        self._loop: asyncio.AbstractEventLoop | None = None
         self._running: set[asyncio.Task[Any]] = set()
         self.is_closed = False
-
-    def check_usable(self) -> None:
-        if self.is_closed:
-            raise Closed("closed", "the client is closed")
-        if self._loop is not asyncio.get_running_loop():
-            if self._loop is not None:
-                raise RuntimeError(
-                    "the client belongs to another event loop; create a client for each loop"
-                )
-            self._loop = asyncio.get_running_loop()
 
     def start(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(coroutine)
