@@ -165,7 +165,7 @@ def test_an_export_cannot_control_the_terminal(cluster):
     command = [program("trilith"), "-e", cluster.view, "export", "--prefix", "escape", "-"]
     _, shown = run_on_terminal(["sh", "-c", f"{shlex.join(command)} >&2"])
     assert run_trilith(cluster.nodes, "delete", "escape\u009b").returncode == 0
-    assert '"escape\\u009B"' in shown
+    assert '"escape\\u009b"' in shown
 
 
 # ---- with fake nodes ----
