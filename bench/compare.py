@@ -48,6 +48,7 @@ import re
 import shutil
 import signal
 import socket
+import ssl
 import statistics
 import subprocess
 import sys
@@ -273,6 +274,9 @@ class Other:
 class Etcd(Other):
     family = "etcd"
 
+    scheme = "http"  # of the URLs for clients and for peers
+    tls: ssl.SSLContext | None = None
+
     def __init__(self, path, options, machines=LOOPBACK):
         self.machines, self.program = machines, installed("etcd", path)
         self.server_options = options
@@ -283,9 +287,9 @@ class Etcd(Other):
     def start(self):
         self.ports = free_ports(3)
         peers = [f"{host}:{port}" for host, port in zip(self.machines.hosts, free_ports(3))]
-        members = ",".join(f"n{i}=http://{peer}" for i, peer in enumerate(peers))
+        members = ",".join(f"n{i}={self.scheme}://{peer}" for i, peer in enumerate(peers))
         for i in range(3):
-            client, peer = f"http://{self.addresses[i]}", f"http://{peers[i]}"
+            client, peer = f"{self.scheme}://{self.addresses[i]}", f"{self.scheme}://{peers[i]}"
             command = [self.program, "--name", f"n{i}", "--data-dir", f"{self.directory(i)}/n{i}"]
             command += ["--listen-client-urls", client, "--advertise-client-urls", client]
             command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
@@ -300,8 +304,10 @@ class Etcd(Other):
         return [f"{host}:{port}" for host, port in zip(self.machines.hosts, self.ports)]
 
     def status(self, address, timeout):
-        request = urllib.request.Request(f"http://{address}/v3/maintenance/status", b"{}")
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        request = urllib.request.Request(f"{self.scheme}://{address}/v3/maintenance/status", b"{}")
+        opener = urllib.request.build_opener(
+            urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls)
+        )
         return json.load(opener.open(request, timeout=timeout))
 
     def terms(self):

@@ -482,6 +482,10 @@ MEASURE = "--tier 4 --measure -s"
 IN_MEMORY = "TRILITH_TEST_DIR=${TRILITH_TEST_DIR:-/dev/shm} "  # 72 nodes would saturate one disk.
 ON_REQUEST = [
     Step("bench-archive", pytest("log_archive", MEASURE)),
+    Step(
+        "bench-clients",
+        install("python3-etcd3") + "make -s -C build bench/client_drivers/driver; bench/clients.py",
+    ),
     Step("bench-cold", install("fio") + "bench/cold.py"),
     Step("bench-configuration", install("time") + "bench/configuration.py"),
     Step("bench-counts", "bench/counts.py"),

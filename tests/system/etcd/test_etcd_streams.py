@@ -38,7 +38,6 @@ from lib.secured import MIB, PATIENCE, TIMEOUT, add_token, ask, stop, wait_live,
 pytestmark = pytest.mark.needs("etcd", "py:grpc", "py:hpack")
 with_control = pytest.mark.parametrize("node", ["control", "trilith"], indirect=True)
 
-ETCD3_VERSION = "1.1.2"
 END = error_of(0, "")
 SERVING, NOT_SERVING = {"status": "SERVING"}, {"status": "NOT_SERVING"}
 METRICS = (
@@ -427,7 +426,7 @@ def check_etcd3(node, modules):
 @pytest.mark.needs("npm")
 @pytest.mark.parametrize("server", ["control", "trilith"])
 def test_the_client_etcd3_works_across_a_restart(new_cluster, server):
-    modules = npm.install(f"etcd3@{ETCD3_VERSION}")
+    modules = npm.install(npm.ETCD3)
     if server == "control":
         with running_etcd(new_cluster(0)) as etcd:
             check_etcd3(etcd, modules)

@@ -4,6 +4,7 @@ import json
 import pathlib
 import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -13,6 +14,7 @@ from lib.cluster import ROOT
 DATE = "2027-01-09"  # npm installs the versions of dependencies that were current on this date.
 INSTALL = ("npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--prefer-offline")
 INSTALL += ("--fetch-retries=1", f"--before={DATE}", "--loglevel=error")
+ETCD3 = "etcd3@1.1.2"  # the usual client for etcd
 LIBRARY = pathlib.Path(ROOT, "clients/javascript")
 
 
@@ -51,9 +53,11 @@ def install_library(project):
         copy_files(LIBRARY, source, *patterns)
         (source / "node_modules").symlink_to(tools)
         command = "npm", "pack", "--silent", "--ignore-scripts=false"
-        subprocess.run(command, cwd=source, check=True)
+        subprocess.run(command, cwd=source, stdout=sys.__stderr__, check=True)
 
     source = built_once("npm", (tools, contents(LIBRARY, *patterns)), pack)
     (project / "package.json").write_text('{"type": "module"}')
-    subprocess.run([*INSTALL, *source.glob("*.tgz")], cwd=project, check=True)
+    subprocess.run(
+        [*INSTALL, *source.glob("*.tgz")], cwd=project, stdout=sys.__stderr__, check=True
+    )
     return tools
