@@ -11,7 +11,7 @@ import { Lease, Lock } from "./leases.js";
 import { Mirror } from "./mirror.js";
 import type { Response } from "./pool.js";
 import { Waiter } from "./queue.js";
-import { readPage, scanRange } from "./scan.js";
+import { readPage, scanPages } from "./scan.js";
 import { type ConnectOptions, loadSettings } from "./settings.js";
 import { timeoutError, Transaction } from "./transaction.js";
 import { type Call, pause, Transport } from "./transport.js";
@@ -123,10 +123,16 @@ export class Client implements Disposable {
   /** Returns the value and the metadata of the key, or undefined if the key does not exist. */
   async getItem(key: Key, options: ReadOptions = {}): Promise<Item | undefined> {
     checkOptions(options, READ_OPTIONS);
+    return this.readItem(key, options);
+  }
+
+  /** @internal Executes `getItem`. */
+  readItem(key: Key, options: ReadOptions, onResponse?: Call["onResponse"]): Promise<Item | undefined> {
     const { at, consistency, signal } = options;
     const bytes = toKey(key);
     const path = keyPath(bytes, { at, consistency });
-    const call: Call = { method: "GET", path, key: consistency === "local" ? undefined : bytes, signal, isGet: true };
+    const routingKey = consistency === "local" ? undefined : bytes;
+    const call: Call = { method: "GET", path, key: routingKey, signal, isGet: true, onResponse };
     return this.call(call, (response) => {
       const ttl = response.header("trilith-ttl");
       return {
@@ -185,13 +191,20 @@ export class Client implements Disposable {
    * one moment, except with local consistency or `independentPages`.
    */
   async *scan(options: ScanOptions = {}): AsyncGenerator<Item, void> {
+    for await (const items of this.scanPages(options)) {
+      for (const item of items) yield item; // `yield*` would await each item once more.
+    }
+  }
+
+  /** @internal Yields the items of `scan` page by page. */
+  scanPages(options: ScanOptions): AsyncGenerator<Item[], void> {
     checkOptions(options, [...RANGE, "delimiter", "limit", "reverse", "keysOnly", "independentPages", ...READ_OPTIONS]);
     const { signal, limit = Infinity, keysOnly, independentPages, consistency, ...rest } = options;
     const isIndependent = Boolean(independentPages) || consistency === "local";
     // A read at a position takes no consistency level, and the default needs no parameter.
     const level = consistency === "linearizable" ? undefined : consistency;
     const query = { ...rest, consistency: level, keys_only: keysOnly, content_types: true };
-    yield* scanRange(this.bound(), query, limit, isIndependent, signal);
+    return scanPages(this.bound(), query, limit, isIndependent, signal);
   }
 
   /** Returns the number of keys in a range. */

@@ -1,7 +1,7 @@
 // Checks arguments, and converts between them and the paths, headers and JSON of the HTTP API.
 
 import { isUtf8 } from "node:buffer";
-import type { Change, Expiry, Integer, Item, Key, Operation, Txn, TxnResult, Value, Written } from "./types.js";
+import type { Expiry, Integer, Key, Operation, Txn, TxnResult, Value, Written } from "./types.js";
 
 // ---- arguments ----
 
@@ -41,7 +41,7 @@ export function toKey(key: Key): Buffer {
 
 /** Returns a string that identifies the key in a Map. */
 export function keyId(key: Key): string {
-  return toKey(key).toString("latin1");
+  return (Buffer.isBuffer(key) && key.length > 0 ? key : toKey(key)).toString("latin1");
 }
 
 export function toInteger(number: Integer): bigint {
@@ -140,15 +140,6 @@ export interface JsonItem {
   revision: string;
   version: string;
   content_type?: string;
-  ttl?: number;
-  lease?: string;
-  folder?: boolean;
-}
-
-export interface JsonEvent extends JsonItem {
-  op: "put" | "delete";
-  expired?: boolean;
-  previous?: JsonItem;
 }
 
 interface JsonTxn {
@@ -159,19 +150,6 @@ interface JsonTxn {
 
 export function decodeWritten(json: JsonItem): Written {
   return { revision: BigInt(json.revision), version: BigInt(json.version) };
-}
-
-export function decodeItem(json: JsonItem, key = decodeBytes(json.key, json.key_encoding)): Item {
-  const value = decodeBytes(json.value ?? "", json.encoding);
-  if (json.folder) return { key, value, revision: 0n, isFolder: true };
-  return { key, value, ...decodeWritten(json), contentType: json.content_type, ttl: json.ttl, lease: json.lease };
-}
-
-export function decodeChange(json: JsonEvent): Change {
-  const key = decodeBytes(json.key, json.key_encoding);
-  const previous = json.previous && decodeItem(json.previous, key);
-  if (json.op === "put") return { op: "put", ...decodeItem(json, key), previous };
-  return { op: "delete", key, revision: BigInt(json.revision), expired: json.expired === true, previous };
 }
 
 export function decodeTxn(json: JsonTxn): TxnResult {

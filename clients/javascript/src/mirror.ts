@@ -107,8 +107,10 @@ export class Mirror implements Iterable<[Buffer, Buffer]>, Disposable {
 
   async #scan({ client }: Feed, at?: string): Promise<Values> {
     const values: Values = new Map();
-    const items = client.scan({ ...this.#range, at, independentPages: true, signal: this.#ending.signal });
-    for await (const { key, value } of items) values.set(keyId(key), value);
+    const pages = client.scanPages({ ...this.#range, at, independentPages: true, signal: this.#ending.signal });
+    for await (const items of pages) {
+      for (const { key, value } of items) values.set(keyId(key), value);
+    }
     return values;
   }
 

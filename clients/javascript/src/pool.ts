@@ -8,7 +8,7 @@ import { once } from "node:events";
 import net from "node:net";
 import { Readable } from "node:stream";
 import tls from "node:tls";
-import { Client } from "undici";
+import { Client, type Dispatcher } from "undici";
 import type { Credentials } from "./credentials.js";
 import type { Address } from "./settings.js";
 import { watchUpload } from "./upload.js";
@@ -18,6 +18,8 @@ const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
 const IDLE_MS_MAX = 30_000; // Shorter than the time after which nodes and common balancers close a connection.
 const PART_BYTES = 64 * 1024; // A larger body is sent in parts, each of which counts as progress.
 const EMPTY = Buffer.alloc(0);
+
+type Headers = Record<string, string | string[] | undefined>;
 
 export interface Request {
   method: "GET" | "PUT" | "POST" | "DELETE";
@@ -37,7 +39,7 @@ export class Response {
   constructor(
     readonly pool: Pool,
     readonly status: number,
-    private readonly headers: Record<string, string | string[] | undefined>,
+    private readonly headers: Headers,
   ) {}
 
   header(name: string): string | undefined {
@@ -89,32 +91,73 @@ function* partsOf(body: Buffer, onProgress: () => void): Generator<Buffer> {
   }
 }
 
-function readBody(stream: Readable, onProgress: () => void): Promise<Buffer> {
-  return new Promise((resolve, reject) => {
-    const chunks: Buffer[] = [];
-    let bytes = 0;
-    stream.on("error", reject).on("end", () => resolve(Buffer.concat(chunks))).on("data", (chunk: Buffer) => {
-      onProgress();
-      chunks.push(chunk);
-      bytes += chunk.length;
-      if (bytes > BODY_BYTES_MAX) stream.destroy(new Error(`the response has more than ${BODY_BYTES_MAX} bytes`));
-    });
-  });
-}
-
-/** Returns a stream of the body that ends, without an error, if the connection breaks or the reader falls behind. */
-function streamBody(body: Readable, socket: net.Socket, silenceMs: number, onLoss: () => void): Readable {
+/** Returns a stream that disconnects when it is destroyed, or when no data has arrived for `silenceMs`. */
+function openStream(socket: net.Socket, silenceMs: number): Readable {
   const disconnect = () => socket.destroy();
   socket.setTimeout(silenceMs, disconnect);
-  const stream = new Readable({ highWaterMark: BACKLOG_BYTES_MAX, read() {} });
-  const onClose = () => {
-    if (!stream.destroyed) onLoss(); // Otherwise the reader has ended the stream.
+  return new Readable({ highWaterMark: BACKLOG_BYTES_MAX, read() {} }).on("error", disconnect).on("close", disconnect);
+}
+
+/**
+ * Receives one response. A stream ends, without an error, if the connection breaks or the reader falls behind. The
+ * receiver never pauses a response, because undici throws an uncaught exception if the connection ends meanwhile.
+ */
+class Receiver implements Dispatcher.DispatchHandler {
+  readonly result = Promise.withResolvers<Response>();
+  #response?: Response;
+  readonly #chunks: Buffer[] = [];
+  #bytes = 0;
+
+  constructor(
+    private readonly pool: Pool,
+    private readonly socket: net.Socket,
+    private readonly silenceMs: number | undefined,
+    private readonly onProgress: () => void,
+    private readonly onLoss: () => void,
+  ) {}
+
+  /** Does nothing, because a request is aborted through its socket. undici requires the method. */
+  onRequestStart(): void {}
+
+  onResponseStart(_: Dispatcher.DispatchController, status: number, headers: Headers): void {
+    if (status < 200) return;
+    this.onProgress();
+    this.#response = new Response(this.pool, status, headers);
+    if (!this.silenceMs || status !== 200) return;
+    this.#response.stream = openStream(this.socket, this.silenceMs);
+    this.result.resolve(this.#response);
+  }
+
+  onResponseData(controller: Dispatcher.DispatchController, chunk: Buffer): void {
+    const stream = this.#response?.stream;
+    if (stream) {
+      if (!stream.push(chunk)) this.socket.destroy();
+      return;
+    }
+    this.onProgress();
+    this.#chunks.push(chunk);
+    this.#bytes += chunk.length;
+    if (this.#bytes > BODY_BYTES_MAX) controller.abort(new Error(`the response has more than ${BODY_BYTES_MAX} bytes`));
+  }
+
+  onResponseEnd(): void {
+    const response = this.#response!;
+    if (response.stream) return this.#endStream(response.stream);
+    response.body = Buffer.concat(this.#chunks);
+    this.result.resolve(response);
+  }
+
+  onResponseError(_: Dispatcher.DispatchController, error: Error): void {
+    const stream = this.#response?.stream;
+    if (!stream) return this.result.reject(error);
+    this.socket.destroy();
+    this.#endStream(stream);
+  }
+
+  #endStream(stream: Readable): void {
+    if (!stream.destroyed) this.onLoss(); // Otherwise the reader has ended the stream.
     stream.push(null);
-  };
-  body.on("error", disconnect).on("close", onClose).on("data", (chunk) => {
-    if (!stream.push(chunk)) disconnect();
-  });
-  return stream.on("error", disconnect).on("close", disconnect);
+  }
 }
 
 export class Pool {
@@ -231,7 +274,7 @@ export class Pool {
     return { socket, secureContext, http, idleSince: 0 };
   }
 
-  async #exchange({ http, socket }: Connection, request: Request, onProgress = () => {}): Promise<Response> {
+  #exchange({ http, socket }: Connection, request: Request, onProgress = () => {}): Promise<Response> {
     const { method, path, silenceMs } = request;
     const { authorization } = this.shared.credentials;
     let headers = authorization ? { authorization, ...request.headers } : request.headers;
@@ -240,16 +283,8 @@ export class Pool {
       headers = { ...headers, "content-length": `${body.length}` };
       body = Readable.from(partsOf(body, onProgress), { highWaterMark: 1 });
     }
-    // undici must never pause a response, because it throws an uncaught exception if the connection ends meanwhile.
-    const highWaterMark = BODY_BYTES_MAX;
-    const data = await http.request({ method, path, headers, body, highWaterMark });
-    onProgress();
-    const response = new Response(this, data.statusCode, data.headers);
-    if (silenceMs && response.status === 200) {
-      response.stream = streamBody(data.body, socket, silenceMs, this.shared.onLoss);
-    } else {
-      response.body = await readBody(data.body, onProgress);
-    }
-    return response;
+    const receiver = new Receiver(this, socket, silenceMs, onProgress, this.shared.onLoss);
+    http.dispatch({ method, path, headers, body }, receiver);
+    return receiver.result.promise;
   }
 }

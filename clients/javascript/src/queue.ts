@@ -7,7 +7,7 @@ import type { Client } from "./client.js";
 import { hasCode, hasLostPosition, ignore, isOutage, LostError, TrilithError } from "./errors.js";
 import { checkTtl, type Claim, DEFAULT_TTL, grantLease, Lock, lockValue, makeClaim } from "./leases.js";
 import { tabletOf, tagOf } from "./routes.js";
-import { scanRange } from "./scan.js";
+import { scanPages } from "./scan.js";
 import { type Call, pause, type Transport } from "./transport.js";
 import type { LockOptions, Value } from "./types.js";
 import { SILENCE_MS, Watch } from "./watch.js";
@@ -148,9 +148,9 @@ export class Waiter {
 
   /** Returns the leases of the entries in their order. Other keys do not end with the id of their own lease. */
   async #readLeases(prefix: Buffer): Promise<string[]> {
-    const items = scanRange(this.client, { prefix, keys_only: true, group: this.#group }, Infinity, true, this.#signal);
+    const pages = scanPages(this.client, { prefix, keys_only: true, group: this.#group }, Infinity, true, this.#signal);
     const entries = [];
-    for await (const { key, lease, revision } of items) {
+    for (const { key, lease, revision } of (await Array.fromAsync(pages)).flat()) {
       if (lease && key.equals(concat(prefix, lease))) entries.push({ lease, revision });
     }
     return entries.sort((a, b) => Number(a.revision - b.revision)).map(({ lease }) => lease);

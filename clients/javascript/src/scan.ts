@@ -1,9 +1,11 @@
 // Reads the pages of a range, by default all at one position.
 
 import type { Client } from "./client.js";
-import { decodeBytes, decodeItem, type JsonItem, parseJson, type Query, withQuery } from "./encoding.js";
+import { decodeBytes, type Query, withQuery } from "./encoding.js";
 import { errorOf, hasCode } from "./errors.js";
+import { readItem } from "./items.js";
 import type { Response } from "./pool.js";
+import { Reader } from "./reader.js";
 import type { Call } from "./transport.js";
 import type { Item } from "./types.js";
 
@@ -20,20 +22,31 @@ interface Page {
 }
 
 export function readPage(response: Response): Page {
-  const { body } = response;
-  const json = parseJson<{ items?: JsonItem[]; count: number; next: string | null; next_encoding?: string }>(body);
-  const next = json.next === null ? undefined : decodeBytes(json.next, json.next_encoding);
+  const reader = new Reader(response.body);
+  let items: Item[] = [];
+  let count = 0;
+  let next: string | null | undefined;
+  let nextEncoding;
+  for (let name = reader.firstName(); name !== undefined; name = reader.nextName()) {
+    if (name === "items") items = reader.array(readItem);
+    else if (name === "count") count = Number(reader.integer());
+    else if (name === "next") next = reader.value<string | null>();
+    else if (name === "next_encoding") nextEncoding = reader.string();
+    else reader.value();
+  }
+  reader.end();
+  if (next === undefined) throw new SyntaxError("the page does not say whether another follows");
   const revision = response.header("trilith-revision") ?? "0";
-  return { items: json.items?.map((item) => decodeItem(item)) ?? [], count: json.count, next, revision };
+  return { items, count, next: next === null ? undefined : decodeBytes(next, nextEncoding), revision };
 }
 
 /**
- * Yields the items of a scan with these parameters of the HTTP API. Without `at`, the scan finds a position for all its
+ * Yields the pages of a scan with these parameters of the HTTP API. Without `at`, the scan finds a position for all its
  * pages, unless they may be independent. The client must be bound to its cluster.
  */
-export async function* scanRange(
+export async function* scanPages(
   client: Client, query: Query, limit: number, isIndependent: boolean, signal?: AbortSignal,
-): AsyncGenerator<Item, void> {
+): AsyncGenerator<Item[], void> {
   const hasOwnPosition = query.at === undefined && !isIndependent;
   let { at } = query;
   let after: Buffer | undefined;
@@ -58,7 +71,7 @@ export async function* scanRange(
 
   while (left !== 0) {
     const page = await (hasOwnPosition && at === undefined ? readFirst() : read());
-    yield* page.items;
+    yield page.items;
     if (!page.next) return;
     left -= page.items.length;
     after = page.next;

@@ -1,7 +1,8 @@
 // Optimistic transactions: records the reads and writes of a function, and commits if nothing that it read has changed.
 //
-// Values from different moments can make a correct function loop for ever. Without shards a run therefore reads at a
-// checkpoint. With shards a checkpoint delays all writes, so the reads of a long run are checked instead.
+// Values from different moments can make a correct function loop for ever. Without shards a run therefore reads at the
+// position of its first read. With shards that would need a checkpoint, which delays all writes, so the reads of a long
+// run are checked instead.
 
 import { setImmediate } from "node:timers/promises";
 import type { Client } from "./client.js";
@@ -86,8 +87,10 @@ export class Transaction {
   readonly #conditions: Condition[] = [];
   #pendingReadsCount = 0;
   #hasEnded = false;
-  #beginning?: Promise<void>;
-  /** The checkpoint of all reads so far. */
+  #hasShards?: Promise<boolean>;
+  /** Without shards, the read that finds the position. */
+  #firstRead?: Promise<Item | undefined>;
+  /** The position of all reads so far. */
   #position?: string;
   #hasLostPosition = false;
   /** The number of reads that are known to be consistent. */
@@ -214,15 +217,29 @@ export class Transaction {
     return write ? apply(write, item) : item && Buffer.from(item.value);
   }
 
-  async #begin(): Promise<void> {
-    const { signal } = this.#options;
-    if (await this.#client.hasShards(signal)) return;
-    this.#position = await this.#client.checkpoint({ signal });
+  /**
+   * Reads a key, and makes the state in which it was read the position of the other reads. If that fails, the function
+   * may still read other keys, which are then checked.
+   */
+  async #fetchFirst(key: Buffer): Promise<Item | undefined> {
+    let position: string | undefined;
+    try {
+      const item = await this.#client.readItem(key, { signal: this.#options.signal }, (response) => {
+        position = response.header("trilith-revision");
+      });
+      this.#position = position;
+      return item;
+    } finally {
+      this.#hasLostPosition = this.#position === undefined;
+    }
   }
 
   async #fetch(key: Buffer): Promise<Item | undefined> {
     const { signal } = this.#options;
-    await (this.#beginning ??= this.#begin());
+    if (!(await (this.#hasShards ??= this.#client.hasShards(signal)))) {
+      if (!this.#firstRead) return (this.#firstRead = this.#fetchFirst(key));
+      await this.#firstRead.catch(() => {});
+    }
     try {
       return await this.#client.getItem(key, { at: this.#position, signal });
     } catch (error) {

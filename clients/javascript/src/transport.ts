@@ -45,6 +45,8 @@ export interface Call extends Request, Scope {
   expiresAt?: number;
   /** The function to call when the call's turn has come, before anything is sent. */
   onTurn?: () => void;
+  /** The function to call with each response of an endpoint or a leader, even if it reports an error. */
+  onResponse?: (response: Response) => void;
 }
 
 type BoundCall = Call & { cluster: Cluster };
@@ -339,6 +341,7 @@ export class Transport {
       const isForeign = result instanceof Response && this.#tracker.isForeign(cluster, result, !leader);
       if (isForeign) result.stream?.destroy();
       const response = result instanceof Response && !isForeign ? result : undefined;
+      if (response) call.onResponse?.(response);
       if (call.key && !call.signal?.aborted) updateRoutes(cluster, call.key, leader, response, began);
       if (response && response.status < 500 && response.status !== 401) this.#credentials.recordSuccess();
       if (response && response.status < 300) {

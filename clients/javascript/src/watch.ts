@@ -2,9 +2,11 @@
 
 import { addAbortSignal, type Readable } from "node:stream";
 import type { Scope } from "./cluster.js";
-import { decodeChange, type JsonEvent, parseJson, withQuery } from "./encoding.js";
+import { withQuery } from "./encoding.js";
 import { errorOf, isOutage, TrilithError, UnavailableError } from "./errors.js";
+import { readChange } from "./items.js";
 import type { Response } from "./pool.js";
+import { Reader } from "./reader.js";
 import { pause, type Transport } from "./transport.js";
 import type { Change, WatchOptions } from "./types.js";
 
@@ -28,7 +30,8 @@ async function* readLines(stream: Readable): AsyncGenerator<Buffer> {
   try {
     for await (let chunk of stream as AsyncIterable<Buffer>) {
       for (let end; (end = chunk.indexOf(NEWLINE)) >= 0; chunk = chunk.subarray(end + 1)) {
-        yield Buffer.concat([...parts, chunk.subarray(0, end)]);
+        const last = chunk.subarray(0, end);
+        yield bytes === 0 ? last : Buffer.concat([...parts, last]);
         parts = [];
         bytes = 0;
       }
@@ -44,9 +47,18 @@ async function* readLines(stream: Readable): AsyncGenerator<Buffer> {
 /** Returns the batch in a line, or the error that the line reports. */
 function parseLine(line: Buffer): Batch | TrilithError {
   try {
-    const json = parseJson<{ position: string; events: JsonEvent[]; error?: { code: string; message: string } }>(line);
-    if (json.error) return errorOf(json.error.code, json.error.message);
-    return { position: json.position.toString(), changes: json.events.map(decodeChange) };
+    const reader = new Reader(line);
+    let position, changes, error;
+    for (let name = reader.firstName(); name !== undefined; name = reader.nextName()) {
+      if (name === "position") position = reader.string();
+      else if (name === "events") changes = reader.array(readChange);
+      else if (name === "error") error = reader.value<{ code: string; message: string }>();
+      else reader.value();
+    }
+    reader.end();
+    if (error) return errorOf(error.code, error.message);
+    if (position === undefined || !changes) throw new SyntaxError("the line lacks its position or its events");
+    return { position, changes };
   } catch (cause) {
     throw new TrilithError("bad_response", "the response is not the stream of a watch", "not_executed", { cause });
   }

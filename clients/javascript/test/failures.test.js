@@ -21,6 +21,8 @@ const CLOSED_PORT = "127.0.0.1:1";
 const SHARDS = { body: { tablets: [{ tablet: 1 }] } };
 const NO_SHARDS = { body: { tablets: [] } };
 const EMPTY_PAGE = { body: { items: [], next: null } };
+const errorLine = (code) => `${JSON.stringify({ error: { code, message: "test" } })}\n`;
+const COMPACTED = { status: 410, body: errorLine("compacted") };
 
 // ---- calls ----
 
@@ -211,14 +213,37 @@ test("a transaction succeeds without its results, and gives up after 100 conflic
   assert.equal(requests.length, 101);
 });
 
-test("each read of a transaction is checked after the loss of its checkpoint", async (t) => {
-  const run = (succeeded) =>
-    [{ body: { position: "7" } }, "ok", COMPACTED, "ok", { body: { succeeded, revision: 9, results: [] } }];
-  const { address, requests } = await serve(t, [NO_SHARDS, ...run(false), ...run(true)]);
-  const seen = [];
-  await (await open(t, address)).transact(async (txn) => seen.push([await txn.get("a"), await txn.get("b")]));
-  assert.deepEqual([seen.length, requests.length], [1, 11]);
+const atRevision = (revision, reply) => ({ ...reply, headers: { ...reply.headers, "trilith-revision": revision } });
+
+test("a transaction reads at the revision of its first read, even if that key is absent", async (t) => {
+  const { ok } = cases.responses;
+  for (const first of [ok, { status: 404, body: errorLine("not_found") }]) {
+    const { address, requests } = await serve(t, [NO_SHARDS, atRevision(8, first), atRevision(9, ok), "ok"]);
+    await (await open(t, address)).transact(async (txn) => {
+      await Promise.all([txn.get("a"), txn.get("b")]);
+      await txn.get("c");
+    });
+    assert.deepEqual(requests.slice(1).map(({ url }) => url), ["/v1/kv/a", "/v1/kv/b?at=8", "/v1/kv/c?at=8"]);
+  }
 });
+
+for (const [name, keys, replies] of [
+  ["after the loss of its position", "ab", [atRevision(7, cases.responses.ok), COMPACTED, "ok"]],
+  ["if the first response has no revision", "ab", ["ok", "ok"]],
+  ["if the first read is refused", "xab", [atRevision(7, cases.responses.bad_request), "ok", "ok"]],
+]) {
+  test(`each read of a transaction is checked ${name}`, async (t) => {
+    const run = (succeeded) => [...replies, { body: { succeeded, revision: 9, results: [] } }];
+    const script = [NO_SHARDS, ...run(false), ...run(true)];
+    const { address, requests } = await serve(t, script);
+    let endsCount = 0;
+    await (await open(t, address)).transact(async (txn) => {
+      for (const key of keys) await (key === "x" ? assert.rejects(txn.get(key), { code: "bad_request" }) : txn.get(key));
+      endsCount++;
+    });
+    assert.deepEqual([endsCount, requests.length], [1, script.length]);
+  });
+}
 
 test("the wait of a read for its turn does not abort a transaction", async (t) => {
   const clock = stopClock(t);
@@ -311,8 +336,6 @@ for (const [name, reply, expected, methods] of [
 
 const item = (key) => ({ op: "put", key, value: "v", revision: 1, version: 1 });
 const line = (position, ...keys) => `${JSON.stringify({ position: `${position}`, events: keys.map(item) })}\n`;
-const errorLine = (code) => `${JSON.stringify({ error: { code, message: "test" } })}\n`;
-const COMPACTED = { status: 410, body: errorLine("compacted") };
 
 test("a watch resumes after its last complete line, whatever has interrupted it", async (t) => {
   const { address, requests } = await serve(t, [
@@ -517,7 +540,7 @@ test("an unknown write stays unknown, and is not repeated in the new cluster", a
 });
 
 test("a transaction and a scan do not continue in the new cluster", async (t) => {
-  const replies = [ofCluster("a", page("a", "a")), NO_SHARDS, checkpoint(1, 1), OLD, REFUSAL];
+  const replies = [ofCluster("a", page("a", "a")), NO_SHARDS, atRevision(7, OLD), REFUSAL];
   const { address, requests } = await serve(t, replies);
   const db = await open(t, address);
   const scan = db.scan();
@@ -527,7 +550,7 @@ test("a transaction and a scan do not continue in the new cluster", async (t) =>
     await assert.rejects(txn.get("other"), ClusterChangedError);
   }), ClusterChangedError);
   await assert.rejects(scan.next(), ClusterChangedError);
-  assert.equal(requests.length, 5);
+  assert.equal(requests.length, 4);
 });
 
 test("a position of another cluster changes nothing", async (t) => {

@@ -48,7 +48,7 @@ def test_examples_match_the_type_declarations(library):
     run_node(library.project, library.tools / "typescript/bin/tsc", *flags, *sources)
 
 
-@pytest.mark.parametrize("name", ["cases", "failures"])
+@pytest.mark.parametrize("name", ["cases", "failures", "pages"])
 def test_prepared_responses_are_handled(library, name):
     run_node(library.project, f"{name}.test.js")
 
