@@ -186,8 +186,9 @@ class Bench:
         trilith.start()
         address, keys = trilith.leader(), trilith.cluster.keys
         if keys:
-            token_file = trilith.options[trilith.options.index("--token-file") + 1]
-            return Side(trilith, Target("trilith", f"https://{address}", keys.ca_file, token_file))
+            return Side(
+                trilith, Target("trilith", f"https://{address}", keys.ca_file, trilith.token_file)
+            )
         return Side(trilith, Target("trilith", f"http://{address}"))
 
     def prepare(self, rows: list[Row]) -> None:

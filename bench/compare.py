@@ -166,13 +166,13 @@ class Trilith:
         else:
             volumes.start_all(self.cluster)
         if self.cluster.keys:
-            token_file = os.path.join(self.cluster.dir, "bench.token")
-            with open(token_file, "w") as file:
+            self.token_file = os.path.join(self.cluster.dir, "bench.token")
+            with open(self.token_file, "w") as file:
                 body = json.dumps({"name": "bench", "write": ["bench/"]})
                 file.write(
                     self.cluster.leader().request("POST", "/v1/tokens", body).json()["token"]
                 )
-            self.options += ("--token-file", token_file, "--ca", self.cluster.keys.ca_file)
+            self.options += ("--token-file", self.token_file, "--ca", self.cluster.keys.ca_file)
 
     def leader(self):
         """Several shards have no common leader, so any node stands in for it."""
@@ -274,7 +274,7 @@ class Other:
 class Etcd(Other):
     family = "etcd"
 
-    scheme = "http"  # of the URLs for clients and for peers
+    scheme = "http"  # the scheme of the URLs for clients and for peers
     tls: ssl.SSLContext | None = None
 
     def __init__(self, path, options, machines=LOOPBACK):

@@ -186,7 +186,7 @@ def serve(target: Target, kind: Callable[[Target], Any]) -> None:
 async def serve_asynchronously(target: Target) -> None:
     client = Asynchronous(target)
     incoming = tasks()
-    while task := await asyncio.to_thread(next, incoming, None):
+    while task := await asyncio.to_thread(lambda: next(incoming, None)):
         operation = getattr(client, task.operation)
         print(sum([await operation(task) for _ in range(task.repeats)]), flush=True)
 

@@ -108,7 +108,7 @@ class Gateway(Connection):
 
     def watch(self, task: Task) -> int:
         count = 0
-        request = {**range_of(task.key), "start_revision": task.revision + 1}
+        request = {**range_of(task.key), "start_revision": str(task.revision + 1)}
         response = self.post("watch", create_request=request)
         while count < task.items_count:
             events = json.loads(next(response))["result"].get("events", ())
