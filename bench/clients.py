@@ -147,9 +147,12 @@ class Side:
         with ThreadPoolExecutor(LOADERS) as pool:
             self.filled[row.key] = min(pool.map(load, range(LOADERS))) - 1
 
+    def task(self, row: Row, repeats: int) -> Task:
+        return Task(row.operation, repeats, row.key, row.count, self.filled.get(row.key, 0))
+
     def measure(self, runner: Runner, row: Row, repeats: int) -> tuple[float, float]:
         """Returns the CPU seconds of the client and of the servers for one operation."""
-        task = Task(row.operation, repeats, row.key, row.count, self.filled.get(row.key, 0))
+        task = self.task(row, repeats)
         began, client, servers = time.monotonic(), runner.cpu_s(), self.cpu_s()
         count = runner.run(task)
         client, servers = runner.cpu_s() - client, self.cpu_s() - servers
@@ -256,8 +259,8 @@ class Bench:
             # Events are written last, because a watch also has to skip all later changes.
             side.fill(row)
         runners = [self.runner(side, column, row.trust) for side in sides]
-        for runner in runners:
-            runner.run(Task(row.operation, 0, row.key, row.count, 0))
+        for side, runner in zip(sides, runners, strict=True):
+            runner.run(side.task(row, 0))
         repeats, is_warm = 1, False
         while True:
             times, longest_s = [], 0.0

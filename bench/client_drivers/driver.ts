@@ -8,6 +8,8 @@ import { Pool } from "undici";
 
 const VALUE = Buffer.alloc(100, "v");
 const WAITERS = 10;
+const WARM_UP_ITEMS = 50_000;
+const WARM_UP_RANGE_MIN = 1000; // Fewer items are large values, whose cost is not in compiled code.
 const WARM_UP_CALLS = 4000;
 const WARM_UP_CALLERS = 20;
 const SYSTEM_CAS = "/etc/ssl/certs/ca-certificates.crt";
@@ -118,8 +120,11 @@ function etcdOperations(): Record<string, Operation> {
 
 const operations = name === "etcd" ? etcdOperations() : await trilithOperations();
 
-/** Lets the compiler optimize a short operation, which takes thousands of calls. Concurrent calls get there sooner. */
-async function warmUp(operation: string, prefix: string): Promise<void> {
+/** Lets the compiler optimize an operation, which takes thousands of items or calls. Concurrent calls end sooner. */
+async function warmUp(operation: string, prefix: string, count: number, revision: bigint): Promise<void> {
+  if (["scan", "watch"].includes(operation) && count >= WARM_UP_RANGE_MIN) {
+    for (let left = WARM_UP_ITEMS; left >= count; left -= count) await operations[operation]!(prefix, count, revision);
+  }
   if (!["get", "put", "transact"].includes(operation)) return;
   await Promise.all(Array.from({ length: WARM_UP_CALLERS }, async (_, caller) => {
     const key = `${prefix}${caller}`;
@@ -131,7 +136,7 @@ async function warmUp(operation: string, prefix: string): Promise<void> {
 console.log();
 for await (const line of createInterface(process.stdin)) {
   const [operation, repeats, key, count, revision] = line.split(" ") as [string, string, string, string, string];
-  if (repeats === "0") await warmUp(operation, key);
+  if (repeats === "0") await warmUp(operation, key, Number(count), BigInt(revision));
   let total = 0;
   for (let i = 0; i < Number(repeats); i++) total += await operations[operation]!(key, Number(count), BigInt(revision));
   console.log(`${total}`);
