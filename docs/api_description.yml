@@ -413,18 +413,26 @@ paths:
                   state: {type: string, enum: [pending, delivered, rejected, no_hosts]}
                   unfinished: {type: boolean, description: True while a sync in steps has written only a part of its changes}
                   live: {type: integer, description: The number of live hosts}
+                  held: {type: string, description: Why a pending rollout cannot go on by itself; missing if it can}
+                  changed_since:
+                    type: integer
+                    format: int64
+                    description: >-
+                      The number of the prefix's newest release; missing unless keys are known to have been written or
+                      deleted since. Keys that a sync leaves alone do not count
                   hosts:
                     type: array
                     items:
                       type: object
                       additionalProperties: false
-                      required: [host, directory, prefix, wave, state, reason]
+                      required: [host, directory, prefix, wave, state, reason, release]
                       properties:
                         host: {type: string}
                         directory: {type: string, nullable: true}
                         prefix: {type: string}
                         wave: {type: integer}
                         state: {type: string, enum: [applied, rejected, waiting, behind, silent]}
+                        release: {type: integer, format: int64, nullable: true, description: The release that the host runs or last ran; null if it is unknown or the token may not read its record}
                         reason: {type: string, nullable: true}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}

@@ -5,6 +5,7 @@
 #include "trilith/base/alloc.h"
 #include "trilith/base/utf8.h"
 #include "trilith/diagnosis/document.h"
+#include "trilith/diagnosis/release_records.h"
 
 /* No mirror writes a larger report, and parsing one would hold up a node. */
 constexpr size_t REPORT_BYTES_MAX = 16'384;
@@ -35,6 +36,15 @@ json_t *host_json(const struct host *host)
                      (const char *)host->reason.data);
 }
 
+json_t *host_json_with_release(const struct host *host)
+{
+    json_t *row = host_json(host);
+    int rc = json_object_set_new(
+        row, "release", host->release != 0 ? json_integer((json_int_t)host->release) : json_null());
+    TL_ASSERT(rc == 0);
+    return row;
+}
+
 void rollout_clear(struct rollout *rollout)
 {
     for (uint32_t i = 0; i < rollout->count; i++) {
@@ -50,6 +60,7 @@ void rollout_clear(struct rollout *rollout)
         strbuf_clear(&host->reason);
     }
     free(rollout->all);
+    strbuf_clear(&rollout->hold);
     json_decref(rollout->indexes);
     *rollout = (struct rollout){};
 }
@@ -147,8 +158,17 @@ static void explain(struct host *host, const struct waves *waves)
     }
 }
 
-/* Judges all hosts of one prefix. */
-static void judge_prefix(struct host *hosts, uint32_t count, uint64_t digest)
+/* Appends why the lowest wave that lacks the state may not take it, if that is so. */
+static void find_hold(const struct waves *waves, const char *prefix, struct strbuf *out_hold)
+{
+    uint32_t wave = 1;
+    while (wave <= WAVES_MAX && !waves->all[wave].has_pending) wave++;
+    if (wave <= WAVES_MAX && !waves_admit(waves, wave, true, out_hold))
+        strbuf_printf(out_hold, " in %s", utf8_masked_of(prefix).text);
+}
+
+/* Judges all hosts of one prefix, and fills the hold unless another prefix has. */
+static void judge_prefix(struct host *hosts, uint32_t count, uint64_t digest, struct strbuf *hold)
 {
     struct waves waves = {};
     for (struct host *host = hosts; host < hosts + count; host++) {
@@ -159,6 +179,7 @@ static void judge_prefix(struct host *hosts, uint32_t count, uint64_t digest)
         }
     }
     for (struct host *host = hosts; host < hosts + count; host++) explain(host, &waves);
+    if (hold->count == 0) find_hold(&waves, hosts->prefix, hold);
 }
 
 static int host_compare(const void *first, const void *second)
@@ -187,7 +208,7 @@ void rollout_judge(struct rollout *rollout, const json_t *digests)
     for (uint32_t first = 0, end = 0; first < rollout->count; first = end) {
         while (end < rollout->count && strcmp(all[end].prefix, all[first].prefix) == 0) end++;
         const uint64_t digest = (uint64_t)document_integer(digests, all[first].prefix);
-        judge_prefix(&all[first], end - first, digest);
+        judge_prefix(&all[first], end - first, digest, &rollout->hold);
     }
 
     for (uint32_t i = 0; i < rollout->count; i++) {
@@ -195,4 +216,19 @@ void rollout_judge(struct rollout *rollout, const json_t *digests)
         rollout->live_count += all[i].is_live;
     }
     rollout->state = conclude(rollout);
+    if (rollout->state != ROLLOUT_PENDING) strbuf_clear(&rollout->hold);
+}
+
+void rollout_find_releases(struct rollout *rollout, const json_t *records)
+{
+    for (uint32_t i = 0; i < rollout->count; i++) {
+        struct host *host = &rollout->all[i];
+        struct position position;
+        /* The present state is the newest release, even if that has changed none of its files. */
+        if (host->state == HOST_APPLIED) {
+            host->release = release_number_at(records, bytes_of(host->prefix), NULL);
+        } else if (host->position != NULL && position_parse(host->position, &position)) {
+            host->release = release_number_at(records, bytes_of(host->prefix), &position);
+        }
+    }
 }

@@ -85,8 +85,7 @@ libcli_a_SOURCES += src/trilith/sync/entries.c src/trilith/sync/entries.h src/tr
     src/trilith/sync/read_file.c src/trilith/sync/read_prefix.c src/trilith/sync/rollback.c \
     src/trilith/sync/scope.c src/trilith/sync/scope.h src/trilith/sync/steps.c src/trilith/sync/steps.h \
     src/trilith/sync/sync.c src/trilith/sync/sync.h
-libcli_a_SOURCES += src/trilith/keys/du.c src/trilith/keys/position.c src/trilith/keys/position.h \
-    src/trilith/keys/prefix.c src/trilith/keys/prefix.h
+libcli_a_SOURCES += src/trilith/keys/du.c src/trilith/keys/prefix.c src/trilith/keys/prefix.h
 libcli_a_SOURCES += src/trilith/fleet/hosts.c src/trilith/fleet/hosts.h src/trilith/fleet/reporter.c \
     src/trilith/fleet/reporter.h src/trilith/fleet/wait.c src/trilith/fleet/wait.h
 libcli_a_SOURCES += src/trilith/deliver/feed.c src/trilith/deliver/feed.h src/trilith/deliver/hook.c \

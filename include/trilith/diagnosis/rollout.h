@@ -36,6 +36,8 @@ struct host {
     bool is_live;
     enum host_state state;
     struct strbuf reason; /* may be empty */
+
+    uint64_t release; /* the result of rollout_find_releases(); 0 if it is unknown */
 };
 
 enum rollout_state : uint8_t {
@@ -58,6 +60,7 @@ struct rollout {
     enum rollout_state state;
     uint32_t counts[HOST_STATES_COUNT];
     uint32_t live_count;
+    struct strbuf hold; /* why a pending rollout cannot go on by itself; empty if it can */
 };
 
 /* Adds a key of a host of this prefix. `name` is the part that follows HOSTS_TAG. */
@@ -65,10 +68,13 @@ void rollout_add_key(struct rollout *rollout, struct bytes prefix, struct bytes 
                      struct bytes value);
 /* Judges the hosts. `digests` has the digest of the present state of each of their prefixes. */
 void rollout_judge(struct rollout *rollout, const json_t *digests);
+/* Finds the release that each judged host runs. release_records.h describes `records`. */
+void rollout_find_releases(struct rollout *rollout, const json_t *records);
 void rollout_clear(struct rollout *rollout);
 
 const char *host_name(const struct host *host);
 /* Returns the host as a new object, with the members of `trilith hosts` except for the release. */
 json_t *host_json(const struct host *host);
+json_t *host_json_with_release(const struct host *host);
 
 #endif

@@ -7,7 +7,8 @@
 #ifndef TRILITH_HISTORY_READER_H
 #define TRILITH_HISTORY_READER_H
 
-#include "../keys/position.h"
+#include "../common/cli.h"
+#include "trilith/diagnosis/position.h"
 #include "trilith/base/strbuf.h"
 #include "trilith/wire/tablet.h"
 

@@ -110,17 +110,15 @@ enum trilith_status hosts_read(struct hosts *hosts)
 
 /* ---- the verb ---- */
 
-/* Returns the release that a host runs, or NULL. A host with the present state runs the newest one,
- * even if that has changed none of its files. */
-static const struct release *find_release(const struct releases *releases, const struct host *host)
+static void find_releases(struct rollout *rollout, const struct releases *releases)
 {
-    const struct release_record *record = releases_find_owner(releases, bytes_of(host->prefix));
-    if (record == NULL) return NULL;
-    if (host->state == HOST_APPLIED) return &record->all[0];
-
-    struct position position;
-    if (host->position == NULL || !position_parse(host->position, &position)) return NULL;
-    return release_at(record, &position);
+    [[gnu::cleanup(json_decrefp)]] json_t *records = json_object();
+    for (uint32_t i = 0; i < releases->count; i++) {
+        const struct release_record *record = &releases->records[i];
+        int rc = json_object_set_nocheck(records, record->prefix, record->root);
+        TL_ASSERT(rc == 0);
+    }
+    rollout_find_releases(rollout, records);
 }
 
 int cli_hosts(struct cli *cli)
@@ -145,14 +143,9 @@ int cli_hosts(struct cli *cli)
                            "no host reports for %s; only a mirror with --wave reports", prefix);
     }
 
+    find_releases(&hosts.rollout, &releases);
     struct records records = records_begin(cli->format, columns);
-    for (uint32_t i = 0; i < hosts.rollout.count; i++) {
-        const struct host *host = &hosts.rollout.all[i];
-        const struct release *release = find_release(&releases, host);
-        json_t *row = host_json(host);
-        cli_json_put(row, "release",
-                     release != NULL ? json_integer((json_int_t)release->number) : json_null());
-        (void)records_add(&records, row);
-    }
+    for (uint32_t i = 0; i < hosts.rollout.count; i++)
+        (void)records_add(&records, host_json_with_release(&hosts.rollout.all[i]));
     return records_end(&records, TRILITH_OK);
 }

@@ -9,7 +9,8 @@
 #ifndef TRILITH_PAST_SELECT_H
 #define TRILITH_PAST_SELECT_H
 
-#include "../keys/position.h"
+#include "../common/cli.h"
+#include "trilith/diagnosis/position.h"
 
 /* A state includes the changes up to and including its point. Exactly one number is not 0. */
 struct past_point {

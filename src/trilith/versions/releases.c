@@ -2,14 +2,11 @@
 
 #include "releases.h"
 
-#include <fnmatch.h>
-
 #include "../common/records.h"
 #include "../common/report.h"
 #include "../keys/prefix.h"
 #include "indexes.h"
 #include "trilith/base/alloc.h"
-#include "trilith/base/codec.h"
 #include "trilith/wire/row.h"
 
 #define RELEASE_FORMAT "{s:I, s:I, s:b, s:s, s:s, s:I, s:s, s:s, s:I, s:s, "
@@ -226,44 +223,12 @@ void releases_add_field(const struct releases *releases, struct bytes key, uint6
     if (release != NULL) cli_json_put_number(row, "release", release->number);
 }
 
-const struct release *release_at(const struct release_record *record,
-                                 const struct position *position)
-{
-    [[gnu::cleanup(strbuf_clear)]] struct strbuf key = {};
-    strbuf_printf(&key, RELEASES_PREFIX "%s" RELEASES_WRITER, record->prefix);
-    const uint64_t revision = position_of_key(position, strbuf_bytes(&key));
-    for (uint32_t i = 0; i < record->count; i++) {
-        if (record->all[i].revision <= revision) return &record->all[i];
-    }
-    return NULL;
-}
-
 const struct release *release_of_sync(const struct release_record *record)
 {
     for (uint32_t i = 0; record != NULL && i < record->count; i++) {
         if (!record->all[i].is_rollback) return &record->all[i];
     }
     return NULL;
-}
-
-void release_digest_add(struct hash128 *digest, struct bytes name, uint64_t revision)
-{
-    uint8_t number[sizeof revision];
-    put_u64_be(number, revision);
-    const struct bytes parts[] = {bytes_make(number, sizeof number), name};
-    digest_add(digest, hash_parts(parts, TL_COUNT_OF(parts)));
-}
-
-bool release_excludes(const json_t *exclusions, struct bytes name)
-{
-    if (json_array_size(exclusions) == 0) return false;
-    char text[KEY_BYTES_MAX + 1];
-    (void)snprintf(text, sizeof text, "%.*s", (int)name.count, (const char *)name.data);
-    for (size_t i = 0; i < json_array_size(exclusions); i++) {
-        const char *pattern = json_string_value(json_array_get(exclusions, i));
-        if (pattern != NULL && fnmatch(pattern, text, FNM_LEADING_DIR) == 0) return true;
-    }
-    return false;
 }
 
 void release_mark(const struct cli *cli, const char *prefix, uint64_t number, bool is_rejected)

@@ -16,12 +16,9 @@
 
 #include <jansson.h>
 
-#include "../keys/position.h"
-#include "trilith/base/hash.h"
+#include "../common/cli.h"
+#include "trilith/diagnosis/release_records.h"
 #include "trilith/wire/token.h"
-
-#define RELEASES_WRITER ".writer"
-#define RELEASES_MAX 20u
 
 /* Its texts and its JSON are borrowed from the record. */
 struct release {
@@ -74,9 +71,6 @@ const struct release_record *releases_find_owner(const struct releases *releases
 /* Returns the release that has written this revision of a key, or NULL. */
 const struct release *releases_find_change(const struct releases *releases, struct bytes key,
                                            uint64_t revision);
-/* Returns the newest release whose writes a reader at this position has seen, or NULL. */
-const struct release *release_at(const struct release_record *record,
-                                 const struct position *position);
 /* Returns the newest release that is no rollback. Returns NULL if there is none, or if the record
  * is NULL. */
 const struct release *release_of_sync(const struct release_record *record);
@@ -85,10 +79,6 @@ const struct release *release_of_sync(const struct release_record *record);
 void releases_add_field(const struct releases *releases, struct bytes key, uint64_t revision,
                         json_t *row);
 
-/* Adds a key to the digest of a release. */
-void release_digest_add(struct hash128 *digest, struct bytes name, uint64_t revision);
-/* Returns whether one of the patterns matches the name, or one of its folders. */
-bool release_excludes(const json_t *exclusions, struct bytes name);
 /* Returns the value of a record that has a further release, as a malloced string. The record is
  * NULL for a prefix without one. */
 char *release_record_extend(const struct release_record *record, const struct release *release);

@@ -45,7 +45,7 @@ def read_rollout(site):
 
 def check_hosts(browser, site):
     """Checks that the route and the view show what `trilith hosts` does."""
-    rows = [{name: row[name] for name in row if name != "release"} for row in site.hosts()]
+    rows = site.hosts()
     assert read_rollout(site)["hosts"] == rows
     assert browser.run(TITLES) == [
         f"{row['host']} ({row['directory']}): {row['state']}"
@@ -150,7 +150,7 @@ def test_the_route_judges_each_inner_prefix_by_itself_and_limits_the_hosts(clust
     commit(cluster, base, {"junk": "", "we{.hosts}live-1-1:a": "", "{.hosts}live-0-1:a": ""})
     hosts = read_rollout(site)["hosts"]
     assert [host["state"] for host in hosts] == ["waiting", "applied", "applied"]
-    assert [host | {"release": 0} for host in hosts] == [h | {"release": 0} for h in site.hosts()]
+    assert hosts == site.hosts()
 
     site.report([f"h{number}" for number in range(9997)], 1, None)
     assert len(read_rollout(site)["hosts"]) == 10000

@@ -1,8 +1,9 @@
 /* position.c - see position.h. */
 
-#include "position.h"
+#include "trilith/diagnosis/position.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 const char *position_format(const struct position *position, struct strbuf *out_text)

@@ -3,17 +3,18 @@
  * Thread:     pure.
  */
 
-#ifndef TRILITH_POSITION_H
-#define TRILITH_POSITION_H
+#ifndef TL_DIAGNOSIS_POSITION_H
+#define TL_DIAGNOSIS_POSITION_H
 
-#include "../common/cli.h"
 #include "trilith/base/strbuf.h"
 #include "trilith/wire/tablet.h"
+
+constexpr size_t POSITION_CLUSTER_BYTES = 40;
 
 struct position {
     uint32_t parts_count;
     uint64_t revisions[TABLETS_COUNT];
-    char cluster[CLI_ID_BYTES]; /* the suffix that begins with @, or "" */
+    char cluster[POSITION_CLUSTER_BYTES]; /* the suffix that begins with @, or "" */
 };
 
 bool position_parse(const char *text, struct position *out_position);
