@@ -16,8 +16,9 @@ const OVERDUE_MS = 5000;
  * @typedef {{releases: ?Release[], rule: ?Rule}} History The newest release is the first. The
  *     releases are null if their record is malformed. The rule is that of the prefix's versions.
  * @typedef {{host: string, directory: ?string, prefix: string, wave: number, state: string,
- *     reason: ?string}} Host
- * @typedef {{state: string, unfinished: boolean, live: number, hosts: Host[]}} Rollout
+ *     reason: ?string, release: ?number}} Host
+ * @typedef {{state: string, unfinished: boolean, live: number, held?: string,
+ *     changed_since?: number, hosts: Host[]}} Rollout
  */
 
 /** The last result of a read that is repeated while the view is shown.

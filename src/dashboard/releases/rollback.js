@@ -7,7 +7,7 @@ import {$, html, say, update} from "../dom.js";
 /**
  * @typedef {import("./reads.js").Release} Release
  * @typedef {import("./reads.js").History} History
- * @typedef {{prefix: string, history: ?History, address: string}} Subject
+ * @typedef {{prefix: string, history: ?History, changedSince?: number, address: string}} Subject
  */
 
 /** @type {Subject} */
@@ -52,18 +52,26 @@ function commandOf(verb, options) {
     return `trilith -e ${shellWord(endpoint)} ${verb} ${options} ${operand}`;
 }
 
-/** Suggests the newest release before the last sync that was not rejected. The command names its
- * number, so it does the same after a further sync.
+/** Returns the releases that differ from the present state.
+ * @type {(releases: Release[]) => Release[]} */
+const earlierOf = releases =>
+    releases[0].number === subject.changedSince ? releases : releases.slice(1);
+
+/** Suggests the newest earlier release that was not rejected, but none after a rollback. The command
+ * names its number, so it does the same after a further sync.
  * @type {(releases: Release[]) => Release | undefined} */
 function suggest(releases) {
-    const lastSync = releases.findIndex(release => !release.rollback);
-    return releases.slice(lastSync + 1).find(release => !release.rejected);
+    const earlier = earlierOf(releases);
+    if (releases[0].rollback && !earlier.includes(releases[0])) return undefined;
+    return earlier.find(release => !release.rejected);
 }
 
 /** Returns why no command would work, or null.
  * @type {(history: History) => ?(string | Element)[]} */
 function obstacleOf({releases, rule}) {
-    if (releases === null || releases.length < 2) return ["There is no earlier release."];
+    if (releases === null || earlierOf(releases).length === 0) {
+        return ["There is no earlier release."];
+    }
     if (rule !== null) return null;
     return [
         "No rule keeps this prefix's versions. To be able to undo later releases, run ",
@@ -72,11 +80,16 @@ function obstacleOf({releases, rule}) {
 }
 
 /** @type {(history: History, release?: Release) => string} */
-function noteOf({rule}, release) {
+function noteOf({releases, rule}, release) {
+    if (release === undefined && releases?.[0].rollback) return "The newest release is a rollback.";
     if (release !== undefined && release.time_us < (rule?.horizon_us ?? 0)) {
         return "This release is older than the kept versions, so the command may be refused.";
     }
-    return "The command lists its changes, and asks first. It needs the right to write the prefix.";
+    const isUndo = release !== undefined && release.number === subject.changedSince;
+    return (
+        (isUndo ? `This undoes only the changes since release ${release.number}. ` : "") +
+        "The command lists its changes, and asks first. It needs the right to write the prefix."
+    );
 }
 
 /** @type {(release: Release) => Element} */
@@ -88,7 +101,7 @@ function optionOf({number, rejected, message}) {
 function draw() {
     const {history} = subject;
     rollbackCard.hidden = !history?.releases?.length;
-    if (!history?.releases) return;
+    if (!history?.releases?.length) return;
     const obstacle = obstacleOf(history);
     $("rollback-form").hidden = obstacle !== null;
 
@@ -96,10 +109,11 @@ function draw() {
     const isHeld = isChosen || (target !== null && rollbackCard.matches(":hover, :focus-within"));
     if (!isHeld) target = suggest(history.releases)?.number ?? null;
     const release = history.releases.find(({number}) => number === target);
+    const earlier = earlierOf(history.releases);
     update(
         $("rollback-to"),
         release === undefined && html("option", {value: ""}, "Choose a release"),
-        history.releases.filter((each, at) => at > 0 || each === release).map(optionOf),
+        history.releases.filter(each => earlier.includes(each) || each === release).map(optionOf),
     );
     const value = String(release?.number ?? "");
     if ($("rollback-to").value !== value) $("rollback-to").value = value;
@@ -111,7 +125,9 @@ function draw() {
 
 /** @type {(shown: Subject) => void} */
 export function showRollback(shown) {
-    if (shown.prefix !== subject.prefix) {
+    const [newest, known] = [shown, subject].map(({history}) => history?.releases?.[0]);
+    const isRolledBack = newest?.rollback && newest.number !== known?.number;
+    if (shown.prefix !== subject.prefix || isRolledBack) {
         target = null;
         isChosen = false;
         update($("rollback-copied"));

@@ -59,6 +59,7 @@ $("releases").append(
                 html("label", {class: "inline"}, "Find", search),
             ),
             html("p", {id: "rollout-state", role: "status"}),
+            html("p", {id: "rollout-changed", class: "warn", role: "status"}),
             html("p", {id: "rollout-old", class: "warn"}),
             html("div", {id: "waves"}),
         ),
@@ -108,6 +109,12 @@ function showRollout(rollout) {
     const {value, isOld} = rollout;
     const [kind, text] = value === null ? ["note", absenceOf(rollout)] : summaryOf(value);
     say($("rollout-state"), isOld ? "note" : kind, isOld ? `Earlier: ${text}` : text);
+    const since = value?.changed_since;
+    update(
+        $("rollout-changed"),
+        since !== undefined &&
+            `Keys have changed since release ${since}, so the present state is not that release.`,
+    );
     showAge($("rollout-old"), rollout);
 
     const words = $("host-search").value.trim();
@@ -185,7 +192,14 @@ function render() {
     shown.rollout.refresh(render);
     shown.history.refresh(render);
     showRollout(shown.rollout);
-    showRollback({prefix: shown.prefix, history: shown.history.value, address});
+    // The suggestion depends on both reads.
+    const {value: rollout, error} = shown.rollout;
+    showRollback({
+        prefix: shown.prefix,
+        history: rollout === null && error === null ? null : shown.history.value,
+        changedSince: rollout?.changed_since,
+        address,
+    });
     update($("history-note"), historyNoteOf(shown.history));
     showAge($("history-old"), shown.history);
     update($("release-list"), shown.history.value?.releases?.map(releaseOf));

@@ -102,6 +102,36 @@ def test_a_canary_stops_a_release_and_the_shown_command_rolls_it_back(browser, c
         browser.wait("#rollout-state.good", "3 of 3 live hosts")
         check_hosts(browser, site)
         assert not browser.text("#rejections li")
+        browser.wait("#rollback-note", "The newest release is a rollback")
+        assert not browser.text("#rollback-command")
+
+        site.sync("Serve yellow", "--overwrite", "--wait")
+        browser.wait("#release-list li:first-child", "Release 5")
+        browser.click("#host-search")
+        browser.wait("#rollback-command", "--to 4")
+        site.run("put", "canary/web/version", "a red hotfix")
+        browser.wait("#rollout-state.bad", "Stopped")
+        browser.wait("#rollout-changed", "Keys have changed since release 5")
+        browser.wait("#rollback", "--to 5", "undoes only the changes since release 5")
+        run_shown_command(browser)
+        browser.wait("#rollout-state.good", "3 of 3 live hosts")
+        browser.wait_until("#rollout-changed", lambda texts: not any(texts), "no changes")
+        assert site.run("get", "canary/web/version").strip() == "Serve yellow"
+
+
+def test_only_the_keys_of_a_release_count_as_changed(cluster, tmp_path):
+    site = Site(cluster, "scope/", tmp_path / "outer")
+    inner = Site(cluster, "scope/inner/", tmp_path / "inner")
+    inner.sync("first")
+    site.sync("first", "--exclude", "*.log")
+    inner.sync("second")
+    site.run("put", "scope/web/a.log", "excluded")
+    site.run("put", "scope/lock", "expiring", "--ttl", "600")
+    assert "changed_since" not in read_rollout(site)
+
+    assert cluster.nodes[0].request("DELETE", "/v1/kv/scope/web/version").status == 200
+    assert read_rollout(site)["changed_since"] == 1
+    assert "changed_since" not in read_rollout(inner)
 
 
 def test_a_thousand_hosts_with_shards(browser, new_cluster, tmp_path):
@@ -121,6 +151,7 @@ def test_a_thousand_hosts_with_shards(browser, new_cluster, tmp_path):
     visit(browser, site)
     browser.wait("#rollout-state.busy", "280 of 990 live hosts")
     check_hosts(browser, site)
+    assert "changed_since" not in read_rollout(site)
 
     site.report(names[280:295], 2, old, rejected=new, rejection="the check has failed")
     site.report(names[295:296], 2, old, rejected=new, rejection=MARKUP, host=MARKUP)
