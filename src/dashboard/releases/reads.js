@@ -5,6 +5,8 @@ import {keyOf, percentEncoded, rawOfJson} from "../bytes.js";
 import {readableGrants} from "../rights.js";
 
 const RECORDS = ".trilith/releases/";
+const HOSTS = ".trilith/hosts/";
+const HOSTS_TAG = "{.hosts}"; // It follows the prefix in the key of a host.
 const PAUSE_FACTOR = 5; // A read that takes long is repeated less often, to spare the cluster.
 const OVERDUE_MS = 5000;
 
@@ -68,9 +70,11 @@ export class Reading {
     }
 }
 
-/** @type {(within: string) => Promise<string[]>} */
-async function readPrefixesWithin(within) {
-    const path = `kv?keys_only&limit=1000&prefix=${percentEncoded(RECORDS + within)}`;
+/** Returns the prefixes that have keys of the form head + prefix + tag.
+ * @type {(within: string, head: string, tag: string) => Promise<string[]>} */
+async function readPrefixesWithin(within, head, tag) {
+    const range = `prefix=${percentEncoded(head + within)}&delimiter=${percentEncoded(tag)}`;
+    const path = `kv?keys_only&limit=1000&${range}`;
     /** @type {string[]} */
     const keys = [];
     let page = await load(path);
@@ -80,17 +84,24 @@ async function readPrefixesWithin(within) {
         page = await load(`${path}&after=${after}`);
         keys.push(...page.items.map(keyOf));
     }
-    return keys.map(key => key.slice(RECORDS.length)).filter(prefix => prefix.endsWith("/"));
+    return keys
+        .filter(key => key.endsWith(`/${tag}`))
+        .map(key => key.slice(head.length, key.length - tag.length));
 }
 
-/** Returns the prefixes that have releases, and that the token may read.
+/** Returns the prefixes that have releases or hosts, and that the token may read. The first ones
+ * have releases.
  * @type {() => Promise<string[]>} */
 export async function readPrefixes() {
     const grants = readableGrants()?.filter(
         grant => !grant.single_key && !grant.prefix.startsWith(".trilith/"),
     );
     const ranges = grants?.map(grant => grant.prefix) ?? [""];
-    return (await Promise.all(ranges.map(readPrefixesWithin))).flat();
+    const lists = await Promise.all([
+        ...ranges.map(within => readPrefixesWithin(within, RECORDS, "")),
+        ...ranges.map(within => readPrefixesWithin(within, HOSTS, HOSTS_TAG)),
+    ]);
+    return lists.flat();
 }
 
 /** Whoever may write the prefix may write anything into its record.

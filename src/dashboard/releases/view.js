@@ -147,7 +147,7 @@ function historyNoteOf(history) {
     if (history.value === null) return absenceOf(history);
     const {releases} = history.value;
     if (releases === null) return "The record of this prefix's releases is malformed.";
-    return releases.length === 0 ? "This prefix has no releases." : "";
+    return releases.length === 0 ? "This prefix has no releases of its own." : "";
 }
 
 /** Returns why the view shows no prefix, or why the choice of prefixes is incomplete.
@@ -162,7 +162,7 @@ function noteOf() {
     if (shown !== null) return "";
     if (prefixes.value === null) return "Reading…";
     const which = mayList("") ? "" : "that this token may read ";
-    return `No prefix ${which}has releases. Each run of trilith sync makes one.`;
+    return `No prefix ${which}has releases or hosts. Each run of trilith sync makes a release.`;
 }
 
 function showChoice() {

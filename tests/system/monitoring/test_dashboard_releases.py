@@ -217,6 +217,13 @@ def test_the_prefixes_of_a_token_the_back_button_and_old_figures(browser, new_cl
     enter_token(browser, add_token(node, "none", read=["other/"]))
     browser.wait("#releases-note", "No prefix that this token may read has releases")
     browser.click("#sign-out")
+    report = json.dumps({"host": "web1", "wave": 1, "position": "1"})
+    node.put(quote(".trilith/hosts/secret/web/{.hosts}report:web1"), report)
+    enter_token(browser, add_token(node, "host", read=["secret/web/"]))
+    browser.wait("#waves", "Wave 1 of secret/web/", "web1")
+    assert "release" not in browser.text("#waves"), "the token may not read the record of secret/"
+    browser.click("#sign-out")
+    browser.visit(url)
     token = add_token(node, "some", read=["a/", "b/"])
     enter_token(browser, token)
     browser.wait("#release-list", "for a/")
