@@ -35,7 +35,7 @@ const prefixOf = host => printable(rawOfText(host.prefix));
 
 /** Returns the kind of a message, and the sentence that sums a rollout up.
  * @type {(rollout: Rollout) => [string, string]} */
-export function summaryOf({state, unfinished, live, hosts}) {
+export function summaryOf({state, unfinished, live, held, hosts}) {
     if (unfinished) {
         return ["warn", "Half written: a sync in steps is running, or was interrupted."];
     }
@@ -48,6 +48,7 @@ export function summaryOf({state, unfinished, live, hosts}) {
         return ["note", `No host ${hosts.length > 0 ? "is live" : "reports"}.`];
     }
     const share = `${count(inState(hosts, "applied").length)} of ${plural(live, "live host")}`;
+    if (held !== undefined) return ["warn", `Held: ${revealed(held)}. Applied by ${share}.`];
     return state === "delivered"
         ? ["good", `Delivered: applied by ${share}.`]
         : ["busy", `Rolling out: applied by ${share}.`];

@@ -134,6 +134,22 @@ def test_only_the_keys_of_a_release_count_as_changed(cluster, tmp_path):
     assert "changed_since" not in read_rollout(inner)
 
 
+def test_a_rollout_without_live_canaries_is_held(browser, cluster, tmp_path):
+    site = Site(cluster, "held/", tmp_path)
+    site.sync("first")
+    old = site.digest()
+    position = json.loads(site.run("get", ".trilith/releases/held/"))["releases"][0]["position"]
+    site.sync("second")
+    new = site.digest()
+    site.report(["canary"], 1, None, position=position)
+    site.report(["web1", "web2"], 2, old, position=position)
+    visit(browser, site)
+    browser.wait("#rollout-state.warn", "Held: wave 1 has no live host in held/web/", "0 of 2")
+
+    site.report(["other"], 1, new)
+    browser.wait("#rollout-state.busy", "Rolling out")
+
+
 def test_a_thousand_hosts_with_shards(browser, new_cluster, tmp_path):
     site = Site(new_cluster(4, ["--shards", "2"]), "cfg/", tmp_path)
     for number in range(600):
