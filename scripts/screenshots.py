@@ -1,6 +1,7 @@
 #!/usr/bin/python3
 """Replaces the pictures of the dashboard in docs/. `make screenshots` runs this program."""
 
+import functools
 import os
 import subprocess
 import sys
@@ -103,12 +104,14 @@ def capture_releases(browser):
         site.sync("0e7c2d4 Serve blue")
         site.sync("a41f9b7 Serve green")
         green = site.digest()
+        position = site.position()
         site.sync("5d0c3e1 Serve red")
         reason = "the command has failed with exit code 1"
-        site.report(["canary1", "canary2"], 1, green, rejected=site.digest(), rejection=reason)
-        site.report([f"web{number}" for number in range(1, 9)], 2, green)
-        site.report([f"edge{number}" for number in range(1, 118)], 3, green)
-        site.report(["edge118", "edge119", "edge120"], 3, None)
+        report = functools.partial(site.report, position=position)
+        report(["canary1", "canary2"], 1, green, rejected=site.digest(), rejection=reason)
+        report([f"web{number}" for number in range(1, 9)], 2, green)
+        report([f"edge{number}" for number in range(1, 118)], 3, green)
+        report(["edge118", "edge119", "edge120"], 3, None)
         site.sync("5d0c3e1 Serve red", "--wait", code=1)
 
         browser.open(f"http://{cluster.nodes[0].address}/ui/#releases")

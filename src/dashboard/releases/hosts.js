@@ -33,9 +33,8 @@ const byReason = hosts => [...Map.groupBy(hosts, host => revealed(host.reason ??
 /** @type {(host: Host) => string} */
 const prefixOf = host => printable(rawOfText(host.prefix));
 
-/** Returns the kind of a message, and the sentence that sums a rollout up.
- * @type {(rollout: Rollout) => [string, string]} */
-export function summaryOf({state, unfinished, live, held, hosts}) {
+/** @type {(rollout: Rollout) => [string, string]} */
+function progressOf({state, unfinished, live, held, hosts}) {
     if (unfinished) {
         return ["warn", "Half written: a sync in steps is running, or was interrupted."];
     }
@@ -52,6 +51,15 @@ export function summaryOf({state, unfinished, live, held, hosts}) {
     return state === "delivered"
         ? ["good", `Delivered: applied by ${share}.`]
         : ["busy", `Rolling out: applied by ${share}.`];
+}
+
+/** Returns the kind of a message, and the sentences that sum a rollout up.
+ * @type {(rollout: Rollout) => [string, string]} */
+export function summaryOf(rollout) {
+    const [kind, text] = progressOf(rollout);
+    const {length} = inState(rollout.hosts, "silent");
+    const silent = `${plural(length, "host")} ${length === 1 ? "is" : "are"} silent.`;
+    return [kind, length > 0 ? `${text} ${silent}` : text];
 }
 
 /** @type {(group: [string, Host[]]) => Element} */
@@ -73,7 +81,9 @@ function cellOf(host, isNamed) {
     const {kind, symbol} = STATES[host.state];
     const name = revealed(host.host);
     const place = host.directory === null ? "" : ` (${revealed(host.directory)})`;
-    const rest = `${place}: ${host.state}${host.reason ? `, ${revealed(host.reason)}` : ""}`;
+    const release = host.release !== null && `release ${host.release}`;
+    const details = [host.state, release, host.reason && revealed(host.reason)];
+    const rest = `${place}: ${details.filter(Boolean).join(", ")}`;
     return html(
         "li",
         {key: name + place, class: classes(kind, host.state), title: name + rest},
@@ -97,6 +107,19 @@ const reasonsOf = hosts =>
         ([reason, {length}]) => html("p", {class: "note"}, `${plural(length, "host")}: ${reason}`),
     );
 
+/** Returns the releases of the hosts that have not applied the present state.
+ * @type {(hosts: Host[]) => Element[]} */
+function releasesOf(hosts) {
+    const others = hosts.filter(host => host.release !== null && host.state !== "applied");
+    const groups = Map.groupBy(others, ({state, release}) => `${state} ${release}`);
+    return [...groups.values()].map(group => {
+        const [{state, release}] = group;
+        const verb = state === "silent" ? "last ran" : group.length === 1 ? "runs" : "run";
+        const subject = `${plural(group.length, "host")} (${state})`;
+        return html("p", {class: "note"}, `${subject} ${verb} release ${release}.`);
+    });
+}
+
 /** @type {(title: string, hosts: Host[], isSearch: boolean) => Element} */
 function waveOf(title, hosts, isSearch) {
     const isNamed = isSearch || hosts.length <= NAMED_HOSTS_MAX;
@@ -110,6 +133,7 @@ function waveOf(title, hosts, isSearch) {
             hosts.map(host => cellOf(host, isNamed)),
         ),
         reasonsOf(hosts),
+        releasesOf(hosts),
     );
 }
 

@@ -43,6 +43,11 @@ class Site:
             json.loads(row) for row in self.run("-o", "json", "hosts", self.prefix).splitlines()
         ]
 
+    def position(self):
+        """Returns the position of the newest release."""
+        record = json.loads(self.run("get", f".trilith/releases/{self.prefix}"))
+        return record["releases"][0]["position"]
+
     def digest(self):
         """Returns the digest that a mirror reports for the present state."""
         path = f"/v1/kv?prefix={quote(self.base)}report:&limit=1000"

@@ -49,6 +49,7 @@ def check_hosts(browser, site):
     assert read_rollout(site)["hosts"] == rows
     assert browser.run(TITLES) == [
         f"{row['host']} ({row['directory']}): {row['state']}"
+        + (f", release {row['release']}" if row["release"] else "")
         + (f", {row['reason']}" if row["reason"] else "")
         for row in rows
     ]
@@ -138,16 +139,22 @@ def test_a_rollout_without_live_canaries_is_held(browser, cluster, tmp_path):
     site = Site(cluster, "held/", tmp_path)
     site.sync("first")
     old = site.digest()
-    position = json.loads(site.run("get", ".trilith/releases/held/"))["releases"][0]["position"]
+    position = site.position()
     site.sync("second")
     new = site.digest()
     site.report(["canary"], 1, None, position=position)
     site.report(["web1", "web2"], 2, old, position=position)
     visit(browser, site)
     browser.wait("#rollout-state.warn", "Held: wave 1 has no live host in held/web/", "0 of 2")
+    browser.wait("#waves", "1 host (silent) last ran release 1", "2 hosts (waiting) run release 1")
+    check_hosts(browser, site)
+    inner = cluster.nodes[0].request("GET", "/v1/hosts?prefix=held/web/").json()
+    assert inner["hosts"] == site.hosts()
 
     site.report(["other"], 1, new)
     browser.wait("#rollout-state.busy", "Rolling out")
+    site.run("delete", "--prefix", f"{site.base}live-2", "--yes")
+    browser.wait("#rollout-state.good", "Delivered", "3 hosts are silent")
 
 
 def test_a_thousand_hosts_with_shards(browser, new_cluster, tmp_path):
@@ -168,6 +175,8 @@ def test_a_thousand_hosts_with_shards(browser, new_cluster, tmp_path):
     browser.wait("#rollout-state.busy", "280 of 990 live hosts")
     check_hosts(browser, site)
     assert "changed_since" not in read_rollout(site)
+    inner = site.cluster.nodes[0].request("GET", "/v1/hosts?prefix=cfg/web/").json()
+    assert inner["hosts"][0]["release"] == 2
 
     site.report(names[280:295], 2, old, rejected=new, rejection="the check has failed")
     site.report(names[295:296], 2, old, rejected=new, rejection=MARKUP, host=MARKUP)
