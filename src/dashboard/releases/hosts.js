@@ -8,7 +8,7 @@ import {classes, html, spoken} from "../dom.js";
 import {count, plural} from "../format.js";
 
 /**
- * @typedef {import("./reads.js").Host} Host
+ * @typedef {import("./reads.js").Host & {hasNamesake?: boolean}} Host
  * @typedef {import("./reads.js").Rollout} Rollout
  */
 
@@ -32,6 +32,10 @@ const byReason = hosts => [...Map.groupBy(hosts, host => revealed(host.reason ??
 
 /** @type {(host: Host) => string} */
 const prefixOf = host => printable(rawOfText(host.prefix));
+
+/** Returns the directory if only that tells the host from another one.
+ * @type {(host: Host) => string} */
+const distinctionOf = ({hasNamesake, directory}) => (hasNamesake ? revealed(directory ?? "") : "");
 
 /** @type {(rollout: Rollout) => [string, string]} */
 function progressOf({state, unfinished, live, held, hosts}) {
@@ -64,9 +68,10 @@ export function summaryOf(rollout) {
 
 /** @type {(group: [string, Host[]]) => Element} */
 function rejectionOf([reason, hosts]) {
-    const names = hosts
-        .slice(0, REJECTERS_MAX)
-        .map(host => `${revealed(host.host)} (wave ${host.wave})`);
+    const names = hosts.slice(0, REJECTERS_MAX).map(host => {
+        const details = [distinctionOf(host), `wave ${host.wave}`];
+        return `${revealed(host.host)} (${details.filter(Boolean).join(", ")})`;
+    });
     if (hosts.length > names.length) names.push(`and ${count(hosts.length - names.length)} more`);
     return html(
         "li",
@@ -84,11 +89,13 @@ function cellOf(host, isNamed) {
     const release = host.release !== null && `release ${host.release}`;
     const details = [host.state, release, host.reason && revealed(host.reason)];
     const rest = `${place}: ${details.filter(Boolean).join(", ")}`;
+    const directory =
+        host.hasNamesake && html("small", {"aria-hidden": "true"}, distinctionOf(host));
     return html(
         "li",
         {key: name + place, class: classes(kind, host.state), title: name + rest},
         html("i", {"aria-hidden": "true"}, symbol),
-        isNamed ? [html("span", {}, name), spoken(rest)] : spoken(name + rest),
+        isNamed ? [html("span", {}, name, directory), spoken(rest)] : spoken(name + rest),
     );
 }
 
@@ -147,7 +154,10 @@ export function hostsOf(all, words) {
     if (all.length === 0) {
         return [html("p", {class: "note"}, "Only a mirror with --wave reports its state.")];
     }
-    const hosts = all.filter(host => matches(host, words.toLowerCase()));
+    const byName = Map.groupBy(all, host => host.host);
+    const hosts = all
+        .filter(host => matches(host, words.toLowerCase()))
+        .map(host => ({...host, hasNamesake: byName.get(host.host)?.length !== 1}));
     if (hosts.length === 0) return [html("p", {class: "note"}, "No host matches.")];
 
     const rejections = byReason(inState(hosts, "rejected")).map(rejectionOf);

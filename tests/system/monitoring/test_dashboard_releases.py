@@ -87,7 +87,8 @@ def test_a_canary_stops_a_release_and_the_shown_command_rolls_it_back(browser, c
         site.sync("Serve red", "--wait", code=1)
         browser.wait("#rollout-state.bad", "Stopped: 1 host has rejected")
         browser.wait("#release-list li:first-child", "Release 3", "rejected", "Serve red")
-        browser.wait("#rejections", "the command has failed with exit code 1", "(wave 1)")
+        browser.wait("#rejections", "the command has failed with exit code 1", "/a, wave 1)")
+        assert browser.texts(".hosts small") == [row["directory"] for row in site.hosts()]
         assert [row["state"] for row in site.hosts()] == ["rejected", "waiting", "waiting"]
         check_hosts(browser, site)
         assert browser.has_focus("#host-search")
@@ -182,6 +183,7 @@ def test_a_thousand_hosts_with_shards(browser, new_cluster, tmp_path):
     site.report(names[295:296], 2, old, rejected=new, rejection=MARKUP, host=MARKUP)
     first, second = browser.wait_count("#rejections li", 2)
     assert "the check has failed" in first and "15 hosts" in first and "and 5 more" in first
+    assert "web280 (wave 2)" in first
     assert second.count(MARKUP) == 2 and not browser.texts("#releases img")
     check_hosts(browser, site)
     browser.wait("#rollback-note", "No rule keeps")
