@@ -359,6 +359,25 @@ def test_all_faults_of_six_nodes_are_in_sight_in_a_narrow_window(browser, new_cl
         assert hidden == [], width
 
 
+def test_a_fault_does_not_move_the_buttons_in_a_narrow_window(browser, new_cluster):
+    nodes = new_cluster(3, NODE_OPTIONS).nodes
+    open_healthy(browser, nodes[0], "faults")
+    browser.wait_count("#links button:enabled", 3 * 2 + 3 * 5)
+    tops = """
+    return [...document.querySelectorAll("#links [value^=Kill]")]
+        .map(button => button.getBoundingClientRect().top + scrollY);
+    """
+    browser.resize(360, 740)
+    try:
+        before = browser.run(tops)
+        browser.click(f'[value="Isolate {nodes[0].address}"]')
+        browser.wait("#summary:is(.warn, .bad)", nodes[0].address)
+        assert browser.run(tops) == before
+        browser.save("faults-isolated")
+    finally:
+        browser.resize(*DESKTOP)
+
+
 # ---- places ----
 
 
