@@ -18,7 +18,7 @@ function printfFormat(raw) {
 /** Returns a raw string, which has no zero byte and no final newline, as one word of a command.
  * @type {(raw: string) => string} */
 export function shellWord(raw) {
-    if (/^[\w./:@-]+$/.test(raw)) return raw;
+    if (/^[\w./:@,-]+$/.test(raw)) return raw;
     return isPlainText(raw) ? quoted(textOf(raw)) : `"$(printf ${quoted(printfFormat(raw))})"`;
 }
 

@@ -7,11 +7,12 @@ import {$, html, say, update} from "../dom.js";
 /**
  * @typedef {import("./reads.js").Release} Release
  * @typedef {import("./reads.js").History} History
- * @typedef {{prefix: string, history: ?History, changedSince?: number, address: string}} Subject
+ * @typedef {{prefix: string, history: ?History, changedSince?: number,
+ *     addresses: string[]}} Subject The first address is that of the page's node.
  */
 
 /** @type {Subject} */
-let subject = {prefix: "", history: null, address: ""};
+let subject = {prefix: "", history: null, addresses: []};
 /** @type {?number} The number of the release that the command returns to. */
 let target = null;
 let isChosen = false; // True if the user has chosen the target.
@@ -43,13 +44,22 @@ async function copy() {
     }
 }
 
-/** Returns a command for the cluster of this page. An endpoint cannot have the path of a proxy.
+/** Returns the endpoints of this page's cluster. The user may be unable to reach the members' own
+ * addresses if the page came through another one. An endpoint cannot have the path of a proxy.
+ * @type {(addresses: string[]) => string[]} */
+function endpointsOf(addresses) {
+    if (location.pathname !== "/ui/") return addresses.slice(0, 1);
+    if (location.host !== addresses[0]) return [location.origin];
+    return addresses.map(address => `${location.protocol}//${address}`);
+}
+
+/** Returns a command for the cluster of this page.
  * @type {(verb: string, options: string) => string} */
 function commandOf(verb, options) {
-    const {prefix, address} = subject;
-    const endpoint = location.pathname === "/ui/" ? location.origin : address;
+    const {prefix, addresses} = subject;
+    const endpoints = endpointsOf(addresses).join(",");
     const operand = `${prefix.startsWith("-") ? "-- " : ""}${shellWord(prefix)}`;
-    return `trilith -e ${shellWord(endpoint)} ${verb} ${options} ${operand}`;
+    return `trilith -e ${shellWord(endpoints)} ${verb} ${options} ${operand}`;
 }
 
 /** Returns the releases that differ from the present state.

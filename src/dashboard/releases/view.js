@@ -17,6 +17,7 @@ import {rollbackCard, showRollback} from "./rollback.js";
  * @typedef {import("./reads.js").History} History
  * @typedef {import("./reads.js").Rollout} Rollout
  * @typedef {{prefix: string, history: Reading<History>, rollout: Reading<Rollout>}} Shown
+ * @typedef {{address: string, member?: {role: string}}} Member
  */
 
 const PREFIXES_PAUSE_MS = 5000;
@@ -25,7 +26,8 @@ const PAUSE_MS = 1500;
 const prefixes = new Reading(readPrefixes, PREFIXES_PAUSE_MS);
 /** @type {?Shown} Null until a prefix is chosen. */
 let shown = null;
-let address = ""; // The address of the page's node.
+/** @type {string[]} The addresses of the page's node, and of the other members that stay. */
+let addresses = [];
 let drawn = ""; // The hosts on the page, as JSON. Drawing a thousand of them takes a while.
 
 const search = html("input", {id: "host-search", type: "search", placeholder: "name or state"});
@@ -198,16 +200,19 @@ function render() {
         prefix: shown.prefix,
         history: rollout === null && error === null ? null : shown.history.value,
         changedSince: rollout?.changed_since,
-        address,
+        addresses,
     });
     update($("history-note"), historyNoteOf(shown.history));
     showAge($("history-old"), shown.history);
     update($("release-list"), shown.history.value?.releases?.map(releaseOf));
 }
 
-/** @type {(state: {cluster: {self: {address: string}}}) => void} */
-export function showReleases({cluster}) {
-    address = cluster.self.address;
+/** @type {(state: {cluster: {self: Member, nodes: Member[]}}) => void} */
+export function showReleases({cluster: {self, nodes}}) {
+    const others = nodes.filter(
+        node => node !== self && ["voter", "non_voter"].includes(node.member?.role ?? ""),
+    );
+    addresses = [self, ...others].map(node => node.address);
     render();
 }
 

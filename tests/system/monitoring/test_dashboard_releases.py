@@ -231,6 +231,23 @@ def test_the_command_works_for_any_prefix(browser, cluster, tmp_path, prefix):
     assert cluster.nodes[0].get(quote(f"{prefix}web/version", safe="")).body.decode() == MARKUP
 
 
+def test_the_command_works_after_the_node_of_the_page_has_died(browser, new_cluster, tmp_path):
+    site = Site(new_cluster(3), "cfg/", tmp_path)
+    own, *others = site.cluster.nodes
+    site.keep_versions()
+    site.sync("first")
+    site.sync("second")
+    alias = own.address.replace("127.0.0.1", "localhost")
+    browser.visit(f"http://{alias}/ui/#releases")
+    browser.wait("#rollback-command", f"-e http://{alias} rollback")
+
+    visit(browser, site)
+    browser.wait("#rollback-command", own.address, *(node.address for node in others))
+    own.kill()
+    run_shown_command(browser)
+    assert others[0].get("cfg/web/version").body == b"first"
+
+
 def test_the_prefixes_of_a_token_the_back_button_and_old_figures(browser, new_cluster):
     node = new_cluster(1, secured=True).nodes[0]
     release = {"number": 1, "time_us": 1, "author": "", "changes": 1, "rollback": False}
