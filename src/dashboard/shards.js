@@ -210,6 +210,19 @@ function showMap(cluster) {
     );
 }
 
+/* The node counts the missing copies from the leaders' messages, and the map shows the reports of
+ * all replicas. Returns a sentence if the two differ. */
+function describeMarks({nodes, dataGroups, replicasToFill}) {
+    const marks = dataGroups.flatMap(group => nodes.map(node => replicaMark(node, group)));
+    const {length} = marks.filter(mark => mark?.[0] === "filling");
+    if (length === replicasToFill) return false;
+    const reason =
+        length > replicasToFill
+            ? "it learns of finished copies later"
+            : "it shows a copy only when that has begun";
+    return ` The map marks ${count(length)} as being copied, because ${reason}.`;
+}
+
 /* A node that has just failed is neither counted as up nor named as an obstacle. So the copies are
  * known to be complete only while all nodes and leaders report. */
 function describeProgress({nodes, groups, findings, replicasToFill, bytesToFill}) {
@@ -238,7 +251,7 @@ function showProgress(state) {
     $("moves").hidden = !isMoving;
     if (isKnown) $("moves-bar").value = placed / replicasWanted;
     else $("moves-bar").removeAttribute("value");
-    update($("moves-left"), asOf(state), text);
+    update($("moves-left"), asOf(state), text, !isComplete && describeMarks(state.cluster));
     update($("moves-done"), isKnown && `${placed} of ${replicasWanted} replicas are in place.`);
 }
 

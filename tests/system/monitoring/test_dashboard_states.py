@@ -33,6 +33,19 @@ const [text] = arguments, send = window.fetch;
 window.fetch = (url, options) =>
     url.includes(text) ? Promise.reject(new TypeError()) : send(url, options);
 """
+# This JavaScript lets the nodes count 24 missing copies more than the replicas report.
+MISCOUNT = """
+const send = window.fetch;
+window.fetch = async (url, options) => {
+    const response = await send(url, options);
+    if (!/overview($|[?])/.test(url)) return response;
+    const overview = await response.json();
+    for (const {report} of overview.nodes) {
+        if (report) report.cluster.shards[0].replicas_to_fill += 24;
+    }
+    return Response.json(overview);
+};
+"""
 HAS_LOADED_HISTORY = """
 return performance.getEntriesByType("resource").some(({name}) => name.includes("overview/history"));
 """
@@ -90,6 +103,11 @@ def test_a_blocked_move_is_unfinished_and_names_the_node(browser, new_cluster):
     browser.wait("#moves-left", f"cannot move to {victim.address}")
     assert browser.value("#moves-bar") == progress > 0
     assert browser.text("#moves-done") == f"{round(72 * progress)} of 72 replicas are in place."
+
+    browser.run(MISCOUNT)
+    browser.wait("#moves-left", "24 replicas", "The map marks 0 as being copied")
+    assert not browser.texts("#map .filling")
+    browser.call("/refresh")
     victim.start()
     browser.wait_healthy()
     assert not browser.text("#moves")
