@@ -162,5 +162,9 @@ export function compare(from, to) {
             ? `${plural(total("removed"), "line")} removed, ${count(total("added"))} added.`
             : "The values differ too much to match their lines. A whole part is shown as replaced.",
     );
+    const [wasEnded, isEnded] = texts.map(text => text.endsWith("\n"));
+    if (wasEnded !== isEnded && !texts.includes("")) {
+        sentences.push(`The final newline is ${isEnded ? "added" : "removed"}.`);
+    }
     return {sentences, rows: rowsOf(lines)};
 }

@@ -199,7 +199,7 @@ def test_each_kind_of_value_is_compared_or_explained(browser, node):
     browser.wait("#diff-note", "this page compares at most 256 KiB")
     for old, new, note in (
         (0, 6, "The values are equal."),
-        (0, 1, "1 line removed, 0 added."),
+        (0, 1, "1 line removed, 0 added. The final newline is removed."),
         (2, 4, "299 lines removed, 299 added."),
         (2, 3, "differ too much"),
     ):
