@@ -5,11 +5,11 @@
  * consent.
  */
 
-import {Refusal, explainRead, keyPath, reasonOf, request} from "./api.js";
-import {fieldOf, hex, printable, rawOfBytes, rawOfPrintable} from "./bytes.js";
+import {Refusal, explainRead, keyPath, load, reasonOf, request} from "./api.js";
+import {fieldOf, hex, keyOf, percentEncoded, printable, rawOfBytes, rawOfPrintable} from "./bytes.js";
 import {$, confirmed, say, update} from "./dom.js";
 import {count, moment, plural} from "./format.js";
-import {mayWrite, rights} from "./rights.js";
+import {mayList, mayWrite, rights} from "./rights.js";
 
 const BINARY_BYTES_SHOWN = 256;
 const THEIR_CHARACTERS_SHOWN = 10000;
@@ -186,6 +186,18 @@ export function revisionOf(response) {
     return Number(digits);
 }
 
+/** @type {(key: string) => Found} */
+const missing = key => ({state: absent(key), lease: null, ttl: null});
+
+/** Unlike a get, a scan does not fail for a missing key, which the browser would log as an error
+ * each second. But it needs the right to the whole prefix.
+ * @type {(key: string) => Promise<boolean>} */
+async function mayExist(key) {
+    if (!mayList(key)) return true;
+    const {items} = await load(`kv?keys_only&limit=1&prefix=${percentEncoded(key)}`);
+    return items.length > 0 && keyOf(items[0]) === key;
+}
+
 /** Reads a key, but its value only if its revision differs from `revision`.
  * @type {(key: string, revision: number, options?: object) => Promise<Found>} */
 async function fetchKey(key, revision, options) {
@@ -194,7 +206,7 @@ async function fetchKey(key, revision, options) {
     try {
         response = await request(keyPath(key), {...options, headers});
     } catch (error) {
-        if (error.code === "not_found") return {state: absent(key), lease: null, ttl: null};
+        if (error.code === "not_found") return missing(key);
         throw error;
     }
     const [type, lease, ttl] = ["Content-Type", "Trilith-Lease", "Trilith-TTL"].map(name =>
@@ -221,7 +233,10 @@ async function read(isBackground = false) {
     const {key, revision} = known;
     const seen = storedState().revision;
     try {
-        const found = await fetchKey(key, isBackground ? seen : ABSENT, {isBackground});
+        const isStillAbsent = isBackground && seen === ABSENT && !(await mayExist(key));
+        const found = isStillAbsent
+            ? missing(key)
+            : await fetchKey(key, isBackground ? seen : ABSENT, {isBackground});
         if (lastRead !== thisRead) return;
         accept(found);
         if (isBackground && known.revision !== revision && outcome?.kind === "good") outcome = null;

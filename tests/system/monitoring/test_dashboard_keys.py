@@ -170,6 +170,23 @@ def test_a_missing_key_inherits_nothing_from_the_previous_key(browser, node):
 
 
 @pytest.mark.tier(3)
+def test_a_missing_key_is_followed_without_failing_requests(browser, node):
+    node.put("awaited-too", "slate")
+    browser.visit(f"http://{node.address}/ui/#keys")
+    browser.wait("[name=key]")
+    read_key(browser, "awaited", "does not exist")
+    browser.run("performance.clearResourceTimings()")
+    statuses = """
+    return performance.getEntriesByType("resource")
+        .filter(({name}) => name.endsWith("awaited") && name.includes("/v1/kv"))
+        .map(entry => entry.responseStatus);
+    """
+    wait_for(lambda: len(browser.run(statuses)) >= 2, 20, "two further reads")
+    assert set(browser.run(statuses)) == {200}
+    node.put("awaited", "flint")
+    browser.wait("#result", "5 bytes")
+
+
 def test_a_forbidden_key_has_empty_fields_and_the_token_is_named(browser, new_cluster):
     node = new_cluster(3, NODE_OPTIONS, secured=True).nodes[0]
     assert node.put("shop/stone?ttl=600", "{}", JSON).status == 201
