@@ -18,6 +18,7 @@ from lib.releases import Site
 pytestmark = pytest.mark.needs("browser")
 
 FAILS_IF_RED = "--", "sh", "-c", '! grep -q red "$TRILITH_GENERATION/version"'
+ALIAS = "hostile.example"  # the only name that the browser resolves to this machine
 MARKUP = "<img src=x onerror=alert(1)>"
 TITLES = "return [...document.querySelectorAll('.hosts li')].map(host => host.title)"
 BOX = "return JSON.stringify(document.querySelector(arguments[0]).getBoundingClientRect())"
@@ -154,7 +155,7 @@ def test_a_rollout_without_live_canaries_is_held(browser, cluster, tmp_path):
 
     site.report(["other"], 1, new)
     browser.wait("#rollout-state.busy", "Rolling out")
-    site.run("delete", "--prefix", f"{site.base}live-2", "--yes")
+    site.run("delete", "--prefix", f"{site.base}live-2")
     browser.wait("#rollout-state.good", "Delivered", "3 hosts are silent")
 
 
@@ -232,12 +233,12 @@ def test_the_command_works_for_any_prefix(browser, cluster, tmp_path, prefix):
 
 
 def test_the_command_works_after_the_node_of_the_page_has_died(browser, new_cluster, tmp_path):
-    site = Site(new_cluster(3), "cfg/", tmp_path)
+    site = Site(new_cluster(3, ["--alias", ALIAS]), "cfg/", tmp_path)
     own, *others = site.cluster.nodes
     site.keep_versions()
     site.sync("first")
     site.sync("second")
-    alias = own.address.replace("127.0.0.1", "localhost")
+    alias = own.address.replace("127.0.0.1", ALIAS)
     browser.visit(f"http://{alias}/ui/#releases")
     browser.wait("#rollback-command", f"-e http://{alias} rollback")
 
