@@ -386,6 +386,7 @@ def operations(cluster, secured, isolated):
         ],
         "get /v1/hosts": [
             lambda: one.put(".trilith/hosts/cfg/%7B.hosts%7Dlive-2-0:web1", ""),
+            lambda: one.put(".trilith/releases/cfg/", '{"releases":[{"number":1,"digest":"0"}]}'),
             ask(200, "/v1/hosts?prefix=cfg/"),
             ask(200, "/v1/hosts", at=sharded),
             ask(400, "/v1/hosts?at=1"),
