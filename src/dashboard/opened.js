@@ -6,7 +6,15 @@
  */
 
 import {Refusal, explainRead, keyPath, load, reasonOf, request} from "./api.js";
-import {fieldOf, hex, keyOf, percentEncoded, printable, rawOfBytes, rawOfPrintable} from "./bytes.js";
+import {
+    fieldOf,
+    hex,
+    keyOf,
+    percentEncoded,
+    printable,
+    rawOfBytes,
+    rawOfPrintable,
+} from "./bytes.js";
 import {$, confirmed, say, update} from "./dom.js";
 import {count, moment, plural} from "./format.js";
 import {mayList, mayWrite, rights} from "./rights.js";

@@ -216,11 +216,7 @@ function describeMarks({nodes, dataGroups, replicasToFill}) {
     const marks = dataGroups.flatMap(group => nodes.map(node => replicaMark(node, group)));
     const {length} = marks.filter(mark => mark?.[0] === "filling");
     if (length === replicasToFill) return false;
-    const reason =
-        length > replicasToFill
-            ? "it learns of finished copies later"
-            : "it shows a copy only when that has begun";
-    return ` The map marks ${count(length)} as being copied, because ${reason}.`;
+    return ` The map marks ${count(length)} as being copied; its reports have other ages.`;
 }
 
 /* A node that has just failed is neither counted as up nor named as an obstacle. So the copies are

@@ -67,8 +67,8 @@ function commandOf(verb, options) {
 const earlierOf = releases =>
     releases[0].number === subject.changedSince ? releases : releases.slice(1);
 
-/** Suggests the newest earlier release that was not rejected, but none after a rollback. The command
- * names its number, so it does the same after a further sync.
+/** Suggests the newest earlier release that was not rejected, but none after a rollback. The
+ * command names its number, so it does the same after a further sync.
  * @type {(releases: Release[]) => Release | undefined} */
 function suggest(releases) {
     const earlier = earlierOf(releases);
