@@ -8,7 +8,7 @@ import {classes, html, spoken} from "../dom.js";
 import {count, plural} from "../format.js";
 
 /**
- * @typedef {import("./reads.js").Host} Host
+ * @typedef {import("./reads.js").Host & {hasNamesake?: boolean}} Host
  * @typedef {import("./reads.js").Rollout} Rollout
  */
 
@@ -33,9 +33,12 @@ const byReason = hosts => [...Map.groupBy(hosts, host => revealed(host.reason ??
 /** @type {(host: Host) => string} */
 const prefixOf = host => printable(rawOfText(host.prefix));
 
-/** Returns the kind of a message, and the sentence that sums a rollout up.
- * @type {(rollout: Rollout) => [string, string]} */
-export function summaryOf({state, unfinished, live, hosts}) {
+/** Returns the directory if only that tells the host from another one.
+ * @type {(host: Host) => string} */
+const distinctionOf = ({hasNamesake, directory}) => (hasNamesake ? revealed(directory ?? "") : "");
+
+/** @type {(rollout: Rollout) => [string, string]} */
+function progressOf({state, unfinished, live, held, hosts}) {
     if (unfinished) {
         return ["warn", "Half written: a sync in steps is running, or was interrupted."];
     }
@@ -48,16 +51,27 @@ export function summaryOf({state, unfinished, live, hosts}) {
         return ["note", `No host ${hosts.length > 0 ? "is live" : "reports"}.`];
     }
     const share = `${count(inState(hosts, "applied").length)} of ${plural(live, "live host")}`;
+    if (held !== undefined) return ["warn", `Held: ${revealed(held)}. Applied by ${share}.`];
     return state === "delivered"
         ? ["good", `Delivered: applied by ${share}.`]
         : ["busy", `Rolling out: applied by ${share}.`];
 }
 
+/** Returns the kind of a message, and the sentences that sum a rollout up.
+ * @type {(rollout: Rollout) => [string, string]} */
+export function summaryOf(rollout) {
+    const [kind, text] = progressOf(rollout);
+    const {length} = inState(rollout.hosts, "silent");
+    const silent = `${plural(length, "host")} ${length === 1 ? "is" : "are"} silent.`;
+    return [kind, length > 0 ? `${text} ${silent}` : text];
+}
+
 /** @type {(group: [string, Host[]]) => Element} */
 function rejectionOf([reason, hosts]) {
-    const names = hosts
-        .slice(0, REJECTERS_MAX)
-        .map(host => `${revealed(host.host)} (wave ${host.wave})`);
+    const names = hosts.slice(0, REJECTERS_MAX).map(host => {
+        const details = [distinctionOf(host), `wave ${host.wave}`];
+        return `${revealed(host.host)} (${details.filter(Boolean).join(", ")})`;
+    });
     if (hosts.length > names.length) names.push(`and ${count(hosts.length - names.length)} more`);
     return html(
         "li",
@@ -72,12 +86,16 @@ function cellOf(host, isNamed) {
     const {kind, symbol} = STATES[host.state];
     const name = revealed(host.host);
     const place = host.directory === null ? "" : ` (${revealed(host.directory)})`;
-    const rest = `${place}: ${host.state}${host.reason ? `, ${revealed(host.reason)}` : ""}`;
+    const release = host.release !== null && `release ${host.release}`;
+    const details = [host.state, release, host.reason && revealed(host.reason)];
+    const rest = `${place}: ${details.filter(Boolean).join(", ")}`;
+    const directory =
+        host.hasNamesake && html("small", {"aria-hidden": "true"}, distinctionOf(host));
     return html(
         "li",
         {key: name + place, class: classes(kind, host.state), title: name + rest},
         html("i", {"aria-hidden": "true"}, symbol),
-        isNamed ? [html("span", {}, name), spoken(rest)] : spoken(name + rest),
+        isNamed ? [html("span", {}, name, directory), spoken(rest)] : spoken(name + rest),
     );
 }
 
@@ -96,6 +114,19 @@ const reasonsOf = hosts =>
         ([reason, {length}]) => html("p", {class: "note"}, `${plural(length, "host")}: ${reason}`),
     );
 
+/** Returns the releases of the hosts that have not applied the present state.
+ * @type {(hosts: Host[]) => Element[]} */
+function releasesOf(hosts) {
+    const others = hosts.filter(host => host.release !== null && host.state !== "applied");
+    const groups = Map.groupBy(others, ({state, release}) => `${state} ${release}`);
+    return [...groups.values()].map(group => {
+        const [{state, release}] = group;
+        const verb = state === "silent" ? "last ran" : group.length === 1 ? "runs" : "run";
+        const subject = `${plural(group.length, "host")} (${state})`;
+        return html("p", {class: "note"}, `${subject} ${verb} release ${release}.`);
+    });
+}
+
 /** @type {(title: string, hosts: Host[], isSearch: boolean) => Element} */
 function waveOf(title, hosts, isSearch) {
     const isNamed = isSearch || hosts.length <= NAMED_HOSTS_MAX;
@@ -109,6 +140,7 @@ function waveOf(title, hosts, isSearch) {
             hosts.map(host => cellOf(host, isNamed)),
         ),
         reasonsOf(hosts),
+        releasesOf(hosts),
     );
 }
 
@@ -122,7 +154,10 @@ export function hostsOf(all, words) {
     if (all.length === 0) {
         return [html("p", {class: "note"}, "Only a mirror with --wave reports its state.")];
     }
-    const hosts = all.filter(host => matches(host, words.toLowerCase()));
+    const byName = Map.groupBy(all, host => host.host);
+    const hosts = all
+        .filter(host => matches(host, words.toLowerCase()))
+        .map(host => ({...host, hasNamesake: byName.get(host.host)?.length !== 1}));
     if (hosts.length === 0) return [html("p", {class: "note"}, "No host matches.")];
 
     const rejections = byReason(inState(hosts, "rejected")).map(rejectionOf);

@@ -17,6 +17,7 @@ import {rollbackCard, showRollback} from "./rollback.js";
  * @typedef {import("./reads.js").History} History
  * @typedef {import("./reads.js").Rollout} Rollout
  * @typedef {{prefix: string, history: Reading<History>, rollout: Reading<Rollout>}} Shown
+ * @typedef {{address: string, member?: {role: string}}} Member
  */
 
 const PREFIXES_PAUSE_MS = 5000;
@@ -25,7 +26,8 @@ const PAUSE_MS = 1500;
 const prefixes = new Reading(readPrefixes, PREFIXES_PAUSE_MS);
 /** @type {?Shown} Null until a prefix is chosen. */
 let shown = null;
-let address = ""; // The address of the page's node.
+/** @type {string[]} The addresses of the page's node, and of the other members that stay. */
+let addresses = [];
 let drawn = ""; // The hosts on the page, as JSON. Drawing a thousand of them takes a while.
 
 const search = html("input", {id: "host-search", type: "search", placeholder: "name or state"});
@@ -59,6 +61,7 @@ $("releases").append(
                 html("label", {class: "inline"}, "Find", search),
             ),
             html("p", {id: "rollout-state", role: "status"}),
+            html("p", {id: "rollout-changed", class: "warn", role: "status"}),
             html("p", {id: "rollout-old", class: "warn"}),
             html("div", {id: "waves"}),
         ),
@@ -108,6 +111,12 @@ function showRollout(rollout) {
     const {value, isOld} = rollout;
     const [kind, text] = value === null ? ["note", absenceOf(rollout)] : summaryOf(value);
     say($("rollout-state"), isOld ? "note" : kind, isOld ? `Earlier: ${text}` : text);
+    const since = value?.changed_since;
+    update(
+        $("rollout-changed"),
+        since !== undefined &&
+            `Keys have changed since release ${since}, so the present state is not that release.`,
+    );
     showAge($("rollout-old"), rollout);
 
     const words = $("host-search").value.trim();
@@ -140,7 +149,7 @@ function historyNoteOf(history) {
     if (history.value === null) return absenceOf(history);
     const {releases} = history.value;
     if (releases === null) return "The record of this prefix's releases is malformed.";
-    return releases.length === 0 ? "This prefix has no releases." : "";
+    return releases.length === 0 ? "This prefix has no releases of its own." : "";
 }
 
 /** Returns why the view shows no prefix, or why the choice of prefixes is incomplete.
@@ -155,7 +164,7 @@ function noteOf() {
     if (shown !== null) return "";
     if (prefixes.value === null) return "Reading…";
     const which = mayList("") ? "" : "that this token may read ";
-    return `No prefix ${which}has releases. Each run of trilith sync makes one.`;
+    return `No prefix ${which}has releases or hosts. Each run of trilith sync makes a release.`;
 }
 
 function showChoice() {
@@ -185,15 +194,25 @@ function render() {
     shown.rollout.refresh(render);
     shown.history.refresh(render);
     showRollout(shown.rollout);
-    showRollback({prefix: shown.prefix, history: shown.history.value, address});
+    // The suggestion depends on both reads.
+    const {value: rollout, error} = shown.rollout;
+    showRollback({
+        prefix: shown.prefix,
+        history: rollout === null && error === null ? null : shown.history.value,
+        changedSince: rollout?.changed_since,
+        addresses,
+    });
     update($("history-note"), historyNoteOf(shown.history));
     showAge($("history-old"), shown.history);
     update($("release-list"), shown.history.value?.releases?.map(releaseOf));
 }
 
-/** @type {(state: {cluster: {self: {address: string}}}) => void} */
-export function showReleases({cluster}) {
-    address = cluster.self.address;
+/** @type {(state: {cluster: {self: Member, nodes: Member[]}}) => void} */
+export function showReleases({cluster: {self, nodes}}) {
+    const others = nodes.filter(
+        node => node !== self && ["voter", "non_voter"].includes(node.member?.role ?? ""),
+    );
+    addresses = [self, ...others].map(node => node.address);
     render();
 }
 

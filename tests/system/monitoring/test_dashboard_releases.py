@@ -18,6 +18,7 @@ from lib.releases import Site
 pytestmark = pytest.mark.needs("browser")
 
 FAILS_IF_RED = "--", "sh", "-c", '! grep -q red "$TRILITH_GENERATION/version"'
+ALIAS = "hostile.example"  # the only name that the browser resolves to this machine
 MARKUP = "<img src=x onerror=alert(1)>"
 TITLES = "return [...document.querySelectorAll('.hosts li')].map(host => host.title)"
 BOX = "return JSON.stringify(document.querySelector(arguments[0]).getBoundingClientRect())"
@@ -45,10 +46,11 @@ def read_rollout(site):
 
 def check_hosts(browser, site):
     """Checks that the route and the view show what `trilith hosts` does."""
-    rows = [{name: row[name] for name in row if name != "release"} for row in site.hosts()]
+    rows = site.hosts()
     assert read_rollout(site)["hosts"] == rows
     assert browser.run(TITLES) == [
         f"{row['host']} ({row['directory']}): {row['state']}"
+        + (f", release {row['release']}" if row["release"] else "")
         + (f", {row['reason']}" if row["reason"] else "")
         for row in rows
     ]
@@ -86,7 +88,8 @@ def test_a_canary_stops_a_release_and_the_shown_command_rolls_it_back(browser, c
         site.sync("Serve red", "--wait", code=1)
         browser.wait("#rollout-state.bad", "Stopped: 1 host has rejected")
         browser.wait("#release-list li:first-child", "Release 3", "rejected", "Serve red")
-        browser.wait("#rejections", "the command has failed with exit code 1", "(wave 1)")
+        browser.wait("#rejections", "the command has failed with exit code 1", "/a, wave 1)")
+        assert browser.texts(".hosts small") == [row["directory"] for row in site.hosts()]
         assert [row["state"] for row in site.hosts()] == ["rejected", "waiting", "waiting"]
         check_hosts(browser, site)
         assert browser.has_focus("#host-search")
@@ -102,6 +105,58 @@ def test_a_canary_stops_a_release_and_the_shown_command_rolls_it_back(browser, c
         browser.wait("#rollout-state.good", "3 of 3 live hosts")
         check_hosts(browser, site)
         assert not browser.text("#rejections li")
+        browser.wait("#rollback-note", "The newest release is a rollback")
+        assert not browser.text("#rollback-command")
+
+        site.sync("Serve yellow", "--overwrite", "--wait")
+        browser.wait("#release-list li:first-child", "Release 5")
+        browser.click("#host-search")
+        browser.wait("#rollback-command", "--to 4")
+        site.run("put", "canary/web/version", "a red hotfix")
+        browser.wait("#rollout-state.bad", "Stopped")
+        browser.wait("#rollout-changed", "Keys have changed since release 5")
+        browser.wait("#rollback", "--to 5", "undoes only the changes since release 5")
+        run_shown_command(browser)
+        browser.wait("#rollout-state.good", "3 of 3 live hosts")
+        browser.wait_until("#rollout-changed", lambda texts: not any(texts), "no changes")
+        assert site.run("get", "canary/web/version").strip() == "Serve yellow"
+
+
+def test_only_the_keys_of_a_release_count_as_changed(cluster, tmp_path):
+    site = Site(cluster, "scope/", tmp_path / "outer")
+    inner = Site(cluster, "scope/inner/", tmp_path / "inner")
+    inner.sync("first")
+    site.sync("first", "--exclude", "*.log")
+    inner.sync("second")
+    site.run("put", "scope/web/a.log", "excluded")
+    site.run("put", "scope/lock", "expiring", "--ttl", "600")
+    assert "changed_since" not in read_rollout(site)
+
+    assert cluster.nodes[0].request("DELETE", "/v1/kv/scope/web/version").status == 200
+    assert read_rollout(site)["changed_since"] == 1
+    assert "changed_since" not in read_rollout(inner)
+
+
+def test_a_rollout_without_live_canaries_is_held(browser, cluster, tmp_path):
+    site = Site(cluster, "held/", tmp_path)
+    site.sync("first")
+    old = site.digest()
+    position = site.position()
+    site.sync("second")
+    new = site.digest()
+    site.report(["canary"], 1, None, position=position)
+    site.report(["web1", "web2"], 2, old, position=position)
+    visit(browser, site)
+    browser.wait("#rollout-state.warn", "Held: wave 1 has no live host in held/web/", "0 of 2")
+    browser.wait("#waves", "1 host (silent) last ran release 1", "2 hosts (waiting) run release 1")
+    check_hosts(browser, site)
+    inner = cluster.nodes[0].request("GET", "/v1/hosts?prefix=held/web/").json()
+    assert inner["hosts"] == site.hosts()
+
+    site.report(["other"], 1, new)
+    browser.wait("#rollout-state.busy", "Rolling out")
+    site.run("delete", "--prefix", f"{site.base}live-2")
+    browser.wait("#rollout-state.good", "Delivered", "3 hosts are silent")
 
 
 def test_a_thousand_hosts_with_shards(browser, new_cluster, tmp_path):
@@ -121,11 +176,15 @@ def test_a_thousand_hosts_with_shards(browser, new_cluster, tmp_path):
     visit(browser, site)
     browser.wait("#rollout-state.busy", "280 of 990 live hosts")
     check_hosts(browser, site)
+    assert "changed_since" not in read_rollout(site)
+    inner = site.cluster.nodes[0].request("GET", "/v1/hosts?prefix=cfg/web/").json()
+    assert inner["hosts"][0]["release"] == 2
 
     site.report(names[280:295], 2, old, rejected=new, rejection="the check has failed")
     site.report(names[295:296], 2, old, rejected=new, rejection=MARKUP, host=MARKUP)
     first, second = browser.wait_count("#rejections li", 2)
     assert "the check has failed" in first and "15 hosts" in first and "and 5 more" in first
+    assert "web280 (wave 2)" in first
     assert second.count(MARKUP) == 2 and not browser.texts("#releases img")
     check_hosts(browser, site)
     browser.wait("#rollback-note", "No rule keeps")
@@ -150,7 +209,7 @@ def test_the_route_judges_each_inner_prefix_by_itself_and_limits_the_hosts(clust
     commit(cluster, base, {"junk": "", "we{.hosts}live-1-1:a": "", "{.hosts}live-0-1:a": ""})
     hosts = read_rollout(site)["hosts"]
     assert [host["state"] for host in hosts] == ["waiting", "applied", "applied"]
-    assert [host | {"release": 0} for host in hosts] == [h | {"release": 0} for h in site.hosts()]
+    assert hosts == site.hosts()
 
     site.report([f"h{number}" for number in range(9997)], 1, None)
     assert len(read_rollout(site)["hosts"]) == 10000
@@ -173,6 +232,23 @@ def test_the_command_works_for_any_prefix(browser, cluster, tmp_path, prefix):
     assert cluster.nodes[0].get(quote(f"{prefix}web/version", safe="")).body.decode() == MARKUP
 
 
+def test_the_command_works_after_the_node_of_the_page_has_died(browser, new_cluster, tmp_path):
+    site = Site(new_cluster(3, ["--alias", ALIAS]), "cfg/", tmp_path)
+    own, *others = site.cluster.nodes
+    site.keep_versions()
+    site.sync("first")
+    site.sync("second")
+    alias = own.address.replace("127.0.0.1", ALIAS)
+    browser.visit(f"http://{alias}/ui/#releases")
+    browser.wait("#rollback-command", f"-e http://{alias} rollback")
+
+    visit(browser, site)
+    browser.wait("#rollback-command", own.address, *(node.address for node in others))
+    own.kill()
+    run_shown_command(browser)
+    assert others[0].get("cfg/web/version").body == b"first"
+
+
 def test_the_prefixes_of_a_token_the_back_button_and_old_figures(browser, new_cluster):
     node = new_cluster(1, secured=True).nodes[0]
     release = {"number": 1, "time_us": 1, "author": "", "changes": 1, "rollback": False}
@@ -186,6 +262,13 @@ def test_the_prefixes_of_a_token_the_back_button_and_old_figures(browser, new_cl
     enter_token(browser, add_token(node, "none", read=["other/"]))
     browser.wait("#releases-note", "No prefix that this token may read has releases")
     browser.click("#sign-out")
+    report = json.dumps({"host": "web1", "wave": 1, "position": "1"})
+    node.put(quote(".trilith/hosts/secret/web/{.hosts}report:web1"), report)
+    enter_token(browser, add_token(node, "host", read=["secret/web/"]))
+    browser.wait("#waves", "Wave 1 of secret/web/", "web1")
+    assert "release" not in browser.text("#waves"), "the token may not read the record of secret/"
+    browser.click("#sign-out")
+    browser.visit(url)
     token = add_token(node, "some", read=["a/", "b/"])
     enter_token(browser, token)
     browser.wait("#release-list", "for a/")
