@@ -18,7 +18,9 @@
 #include "trilith/base/alloc.h"
 #include "trilith/base/strbuf.h"
 
-constexpr size_t BLOB_BYTES = 46 * 1024; /* A message fits in one piece, even in base64. */
+/* Large messages halve the CPU time of etcdctl. A line of the gateway must fit in one piece. */
+constexpr size_t GRPC_BLOB_BYTES = 1'000'000;
+constexpr size_t JSON_BLOB_BYTES = 47'000;
 constexpr size_t TEXT_BYTES = 256;
 constexpr uint64_t LEADER_WAIT_NS = 5'000'000'000;
 constexpr uint64_t PLACE_WAIT_NS = 2 * NODE_BACKUP_IDLE_NS; /* outlasts a client that has stalled */
@@ -144,8 +146,10 @@ static void encode(uv_work_t *work)
 
     encoder->call.header.revision = (int64_t)state->revision;
     encoder->messages.count = 0;
+    const size_t blob_bytes =
+        encoder->call.encoding == ENCODING_JSON ? JSON_BLOB_BYTES : GRPC_BLOB_BYTES;
     while (rest.count > 0) {
-        const struct bytes blob = bytes_make(rest.data, TL_MIN(rest.count, BLOB_BYTES));
+        const struct bytes blob = bytes_make(rest.data, TL_MIN(rest.count, blob_bytes));
         rest = bytes_skip(rest, blob.count);
         add_message(encoder, blob, rest.count + state->remaining_bytes);
     }
