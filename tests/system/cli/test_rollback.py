@@ -64,8 +64,8 @@ def test_values_and_types_return_and_later_keys_go(keys):
 
     with intercepted(keys.node) as proxy:
         rollback(keys, 0, "Wrote 5 changes in 1 transaction", until, "--yes", via=proxy)
-    fetched = [path for _, path in proxy.requests if "revision=" in path]
-    assert len(fetched) == 4 and not any("same" in path for path in fetched)
+    fetched = [path for _, path in proxy.requests if "revision=" in path or path == "/v1/versions"]
+    assert fetched == ["/v1/versions"], "one request reads all values"
     assert keys.values() == past and keys.revisions()["same"] == before["same"]
     assert keys.get("typed").headers["Content-Type"] == "application/json"
     assert keys.get("changed").headers["Content-Type"] == "application/octet-stream"
