@@ -374,6 +374,9 @@ struct node_watch {
     /* The callback for the borrowed events of one or more whole revisions of group first_group +
      * place. It is called once after each node_watch_resume(), and may close the watch. */
     void (*on_events)(struct node_watch *watch, uint32_t place, struct bytes events);
+    /* An optional callback that is called when a position may have advanced without events. It may
+     * close the watch. */
+    void (*on_skipped)(struct node_watch *watch);
     /* An optional callback that is called with 0 before events are read, and with their size before
      * they are delivered. If it returns true, the last node_watch_resume() is revoked, and the
      * position stays. It must not close the watch. */

@@ -23,8 +23,9 @@ struct watch {
     struct watch_lines lines;
     struct scan_range range; /* the range against which the caller's rights are checked */
     bool has_since;
-    uint32_t behind;     /* bit n is set if position n is below its group's revision */
-    uint64_t sent_ns;    /* when the last piece was sent */
+    uint64_t *start_revisions; /* the revision of each group when the request arrived */
+    uint32_t behind;  /* bit n is set if position n began below that; 0 once all have reached it */
+    uint64_t sent_ns; /* when the last piece was sent */
     uint64_t progress_s; /* the time after which an idle watch gets a line */
     /* The error that ends the stream after the pending events, or NULL. */
     const struct failure *failure;
@@ -71,6 +72,38 @@ static void add_events(struct watch *watch, struct text *text)
     exchange_keep(watch->stream.exchange, NULL);
 }
 
+/* Copies the watch's positions from the node, except the one with the index `skipped`. Returns
+ * whether any position has changed. */
+static bool copy_positions(struct exchange *exchange, uint32_t skipped)
+{
+    struct watch *watch = watch_of(exchange);
+    bool has_moved = false;
+    for (uint32_t i = 0; i < watch->lines.positions_count; i++) {
+        if (i == skipped) continue;
+        uint64_t position = node_watch_position(exchange->server->node, &watch->node_watch, i);
+        has_moved |= position != watch->lines.positions[i];
+        watch->lines.positions[i] = position;
+    }
+    return has_moved;
+}
+
+/* Sends a line when the watch has reached the revisions that were current at its start, unless the
+ * last events have shown that. A client that reads only up to the present would otherwise wait for
+ * the next tick. Returns whether a line was sent. */
+static bool maybe_send_caught_up(struct exchange *exchange)
+{
+    struct watch *watch = watch_of(exchange);
+    if (watch->behind == 0) return false;
+    for (uint32_t i = 0; i < watch->lines.positions_count; i++) {
+        uint64_t position = node_watch_position(exchange->server->node, &watch->node_watch, i);
+        if (position < watch->start_revisions[i]) return false;
+    }
+    watch->behind = 0;
+    if (!copy_positions(exchange, UINT32_MAX)) return false;
+    send_text(exchange, add_progress, false);
+    return true;
+}
+
 /* Continues after a piece was sent, or when there is something new to send. */
 static void proceed(struct exchange *exchange)
 {
@@ -81,7 +114,8 @@ static void proceed(struct exchange *exchange)
         send_text(exchange, add_events, false);
     } else if (watch->failure != NULL) {
         send_text(exchange, add_error, true);
-    } else if (node_watch_resume(server->node, &watch->node_watch)) {
+    } else if (!maybe_send_caught_up(exchange) &&
+               node_watch_resume(server->node, &watch->node_watch)) {
         pump_wake(server->pump);
     }
 }
@@ -99,21 +133,6 @@ static bool is_still_allowed(struct exchange *exchange)
     enum refusal refusal = exchange_check_again(exchange, &watch_of(exchange)->range);
     if (refusal != REFUSAL_NONE) fail(exchange, failure_of_refusal(refusal));
     return refusal == REFUSAL_NONE;
-}
-
-/* Copies the watch's positions from the node, except the one with the index `skipped`. Returns
- * whether any position has changed. */
-static bool copy_positions(struct exchange *exchange, uint32_t skipped)
-{
-    struct watch *watch = watch_of(exchange);
-    bool has_moved = false;
-    for (uint32_t i = 0; i < watch->lines.positions_count; i++) {
-        if (i == skipped) continue;
-        uint64_t position = node_watch_position(exchange->server->node, &watch->node_watch, i);
-        has_moved |= position != watch->lines.positions[i];
-        watch->lines.positions[i] = position;
-    }
-    return has_moved;
 }
 
 /* Returns the memory for a copy of the events, and for one piece of their text. */
@@ -155,6 +174,12 @@ static void on_events(struct node_watch *node_watch, uint32_t place, struct byte
     exchange_keep(exchange, buf_copy(events));
     watch_lines_begin(&watch->lines, place, buf_bytes(exchange->kept));
     proceed(exchange);
+}
+
+static void on_skipped(struct node_watch *node_watch)
+{
+    struct exchange *exchange = TL_CAST(exchange, node_watch->context, EXCHANGE_MAGIC);
+    if (!stream_is_busy(exchange) && exchange->kept == NULL) (void)maybe_send_caught_up(exchange);
 }
 
 static void on_end(struct node_watch *node_watch, enum tl_err err)
@@ -242,6 +267,7 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
         return;
     }
     uint64_t *position = &watch->lines.positions[at];
+    watch->start_revisions[at] = result->revision;
     if (!watch->has_since) *position = result->revision;
     if (*position > result->revision) {
         exchange_cancel_fetches(exchange);
@@ -257,6 +283,8 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
 static void read_revisions(struct exchange *exchange)
 {
     const struct node_watch *node_watch = &watch_of(exchange)->node_watch;
+    watch_of(exchange)->start_revisions =
+        exchange_alloc(exchange, node_watch->groups_count * sizeof(uint64_t));
     struct fetch fetches[TABLETS_COUNT];
     for (uint32_t i = 0; i < node_watch->groups_count; i++) {
         fetches[i] = (struct fetch){
@@ -381,6 +409,7 @@ void watch_serve(struct exchange *exchange)
     struct watch *watch = exchange_create_state(exchange, sizeof *watch);
     *watch = (struct watch){
         .node_watch = {.on_events = on_events,
+                       .on_skipped = on_skipped,
                        .is_blocked = is_blocked,
                        .on_end = on_end,
                        .context = exchange},

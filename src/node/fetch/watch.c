@@ -335,7 +335,7 @@ static bool maybe_suspend(struct node *node, struct node_watch *watch, size_t ev
 }
 
 /* Advances the watch to revision `position` in one of its Raft groups, and delivers the watch
- * events, if any. The on_events callback may close the watch. */
+ * events, if any. The callbacks may close the watch. */
 static void advance(struct node *node, struct watch_part *part, uint64_t position,
                     struct bytes events)
 {
@@ -344,7 +344,10 @@ static void advance(struct node *node, struct watch_part *part, uint64_t positio
     part->position = position;
     if (events.count > 0) watch->is_wanted = false;
     relist(node, watch);
-    if (events.count == 0) return;
+    if (events.count == 0) {
+        if (watch->on_skipped != NULL) watch->on_skipped(watch);
+        return;
+    }
     node->watches.work_left -= MESSAGE_WORK + (int64_t)(events.count / BYTES_PER_WORK);
     node->metrics.watch_messages_count++;
     watch->on_events(watch, part->group - watch->first_group, events);
