@@ -15,6 +15,7 @@ info:
     In a cluster with shards, any response about one key, or to a transaction, may also have the header
     Trilith-Leader. It has the address (HOST:PORT) of the node that leads the key's tablet, if that is
     another node. A client saves a hop by sending the next keys of that tablet there; see /v1/tablets.
+    Without shards, /v1/kv/{key} and /v1/txn name the leader of all keys in Trilith-Data-Leader instead.
 
     A node that has a cluster also sends Trilith-Cluster, with the first 16 digits of the cluster's id. Any
     request may name that id in the header Trilith-Intended-Cluster. The nodes of other clusters then
@@ -2037,6 +2038,13 @@ paths:
                 required: [cluster_id, tablets]
                 properties:
                   cluster_id: {type: string}
+                  data_group:
+                    type: object
+                    description: The group of all keys; only without shards, once the cluster has formed
+                    required: [leader, replicas]
+                    properties:
+                      leader: {type: string, nullable: true, description: HOST:PORT; null if no leader with a quorum is known}
+                      replicas: {type: array, items: {type: string, nullable: true}, description: The HOST:PORT of each voter and learner; null for a removed member}
                   tablets:
                     type: array
                     description: Tablets 1 to 24 in order; empty without shards, and until the cluster has formed

@@ -530,6 +530,7 @@ struct exchange {
     raft_group written_tablet; /* the tablet whose rate of writes counts the request, or 0 */
     bool is_background;        /* true for a read with Trilith-Background, which no client awaits */
     bool has_tablet;           /* true after exchange_set_tablet() in a sharded cluster */
+    bool names_data_leader;    /* true after that call for /v1/kv or /v1/txn without shards */
     struct request_options options;
 
     /* The caller, and the checks of access that the request has passed. */
@@ -1103,7 +1104,7 @@ const struct failure *exchange_parse_options(struct exchange *exchange,
 void exchange_drop_causal_token(struct exchange *exchange);
 /* Records that the authorized request uses only keys of this group. If the group is a tablet, the
  * request counts toward the tablet's request rates, and the response names the tablet's leader if
- * that is another node. */
+ * that is another node. Without shards, /v1/kv and /v1/txn name the data group's leader. */
 void exchange_set_tablet(struct exchange *exchange, raft_group group, bool is_write);
 
 /* ---- write.c, read.c, control.c: operations of the node ----

@@ -269,7 +269,12 @@ void exchange_drop_causal_token(struct exchange *exchange)
 
 void exchange_set_tablet(struct exchange *exchange, raft_group group, bool is_write)
 {
-    if (!http_is_sharded(exchange->server) || exchange->has_tablet) return;
+    if (!http_is_sharded(exchange->server)) {
+        exchange->names_data_leader =
+            exchange->family == FAMILY_KV || exchange->family == FAMILY_TXN;
+        return;
+    }
+    if (exchange->has_tablet) return;
     exchange->has_tablet = true;
     if (is_write) {
         exchange->written_tablet = group; /* counted when the outcome is known */

@@ -83,16 +83,16 @@ void respond_write_headers(struct exchange *exchange, const struct kv_result *re
     if (is_replayed) respond_header(exchange, "Trilith-Replayed", bytes_of("true"));
 }
 
-/* Adds Trilith-Leader if another node leads the tablet. The address is copied, because the member
- * may be removed before the response is sent. */
-static void add_leader(struct exchange *exchange)
+/* Adds a header with the group's leader, if that is another node. The address is copied, because
+ * the member may be removed before the response is sent. */
+static void add_leader(struct exchange *exchange, const char *name, raft_group group)
 {
     const struct node *node = exchange->server->node;
-    raft_id leader = node_tablet_leader(node, exchange->group);
+    raft_id leader = node_tablet_leader(node, group);
     if (leader == RAFT_ID_NONE || leader == node_self(node)) return;
     const struct member *member = node_member(node, leader);
     if (member == NULL) return;
-    respond_header(exchange, "Trilith-Leader", respond_copy(exchange, bytes_of(member->address)));
+    respond_header(exchange, name, respond_copy(exchange, bytes_of(member->address)));
 }
 
 static void add_position(struct exchange *exchange)
@@ -112,7 +112,11 @@ static void add_position(struct exchange *exchange)
 
     bool is_local_read = exchange->applied > 0 && exchange->options.consistency == NODE_LOCAL;
     if (is_local_read) add_local(exchange);
-    if (exchange->has_tablet && !is_local_read) add_leader(exchange);
+    if (exchange->has_tablet && !is_local_read) add_leader(exchange, "Trilith-Leader", group);
+    /* This header has its own name, because older libraries would follow Trilith-Leader, and would
+     * let a request wait for an address that they cannot reach. */
+    if (exchange->names_data_leader && !is_local_read)
+        add_leader(exchange, "Trilith-Data-Leader", NODE_DATA_GROUP);
     if (exchange->is_tentative)
         respond_header(exchange, "Trilith-Durability", bytes_of("tentative"));
     if (exchange->is_without_quorum) {

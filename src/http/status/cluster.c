@@ -299,6 +299,26 @@ void cluster_serve(struct exchange *exchange)
     respond_document(exchange, 200, cluster_describe(exchange->server, false));
 }
 
+/* Adds the leader and the replicas of all keys, in a cluster without shards. They cannot be listed
+ * as a tablet, because clients recognize such a cluster by its empty list of tablets. */
+static void put_data_group(json_t *root, const struct http_server *server,
+                           const struct node_status *node)
+{
+    struct node_group_status status;
+    if (node->is_sharded || !describe_group(server, node, NODE_DATA_GROUP, &status)) return;
+    const struct raft_status *raft = &status.raft;
+    raft_id replicas[TL_COUNT_OF(raft->conf.voters) + TL_COUNT_OF(raft->conf.learners)];
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < raft->conf.voters_count; i++) replicas[count++] = raft->conf.voters[i];
+    for (uint32_t i = 0; i < raft->conf.learners_count; i++)
+        replicas[count++] = raft->conf.learners[i];
+
+    json_t *object = json_put_object(root, "data_group");
+    json_put_string(object, "leader",
+                    raft->has_quorum ? describe_address(server, raft->leader) : NULL);
+    json_put_addresses(object, "replicas", server, replicas, count);
+}
+
 json_t *tablets_describe(const struct http_server *server)
 {
     struct node_status node;
@@ -308,6 +328,7 @@ json_t *tablets_describe(const struct http_server *server)
 
     json_t *root = json_object();
     json_put_store_id(root, "cluster_id", &node.cluster_id);
+    put_data_group(root, server, &node);
     json_t *array = json_put_array(root, "tablets");
     for (uint32_t i = 0; i < count; i++) {
         const struct node_tablet_status *tablet = &tablets[i];

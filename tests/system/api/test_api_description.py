@@ -39,7 +39,7 @@ METHODS = ("get", "head", "put", "post", "delete")
 POSITION_HEADERS = {"trilith-revision", "trilith-causal-token", "trilith-node"}
 COMMON_HEADERS = {"cache-control", *POSITION_HEADERS}
 # HTTP headers that any response may include or omit.
-OPTIONAL_HEADERS = {"trilith-leader", "trilith-cluster"}
+OPTIONAL_HEADERS = {"trilith-leader", "trilith-data-leader", "trilith-cluster"}
 HTTP_HEADERS = {
     "content-type",
     "content-length",

@@ -217,6 +217,16 @@ Test(http_shard_status, a_cluster_without_shards_has_no_tablets)
     cr_assert_str_eq(leader_of("PUT", "/v1/kv/stone", "v"), "");
 }
 
+Test(http_shard_status, only_a_cluster_without_shards_has_a_data_group)
+{
+    const json_t *group = json_object_get(document("/v1/tablets"), "data_group");
+    cr_assert_not_null(json_string_value(json_object_get(group, "leader")));
+    cr_assert_eq(json_array_size(json_object_get(group, "replicas")), fake.status.members_count);
+    fake_shard();
+    cr_assert_null(json_object_get(document("/v1/tablets"), "data_group"));
+    cr_assert_null(header(request("PUT", "/v1/kv/stone", "", "v"), "Trilith-Data-Leader"));
+}
+
 /* The test uses one key with a remote Raft leader ("stone") and one with a local leader ("a/b"). */
 Test(http_shard_status, a_response_names_the_leader_if_that_is_another_node)
 {
