@@ -10,8 +10,8 @@
  *             If a copy has used the session first, the write is repeated in a new session.
  * Clusters:   a client stays in the cluster that has responded first, and skips the nodes of other
  *             clusters. See TRILITH_CODE_WRONG_CLUSTER for what happens after a disaster recovery.
- * Routing:    in a cluster with shards, a client that makes more than a few requests sends each key
- *             to the leader of its tablet: see trilith_client_set_routing().
+ * Routing:    a client that makes more than a few requests sends each key to its leader, with or
+ *             without shards: see trilith_client_set_routing().
  * Security:   trilith_client_set_credentials() gives a client TLS and a token. A client uses no
  *             proxy, follows no redirect, and puts no token into a message.
  * Linking:    cc program.c $(pkg-config --cflags --libs trilith)
@@ -89,7 +89,7 @@ struct trilith_response {
     /* The position that trilith_scan() has chosen for its pages, or "". */
     char position[TRILITH_POSITION_BYTES];
     char node[280];        /* the Trilith-Node header */
-    char leader[280];      /* the Trilith-Leader header, or "" */
+    char leader[280];      /* the Trilith-Leader or Trilith-Data-Leader header, or "" */
     char causal_token[64]; /* the Trilith-Causal-Token header */
     char code[64];         /* the error code, if any */
     /* The error message, or the reason why no response arrived. Not set for TRILITH_OK. */
@@ -165,11 +165,11 @@ void trilith_client_set_resolve_timeout(struct trilith_client *client, uint32_t 
 
 /* Turns routing on (the default) or off. After eight responses have named another node as the
  * leader of a key, the client sends requests for single keys directly to the leaders, except for
- * local reads. It first checks that the node at a leader's address is in the cluster of the
- * endpoints. If a leader fails or cannot be reached, the request goes to the endpoints, and that
- * address is not used for up to ten minutes. A leader gets TLS if the endpoint does, and must then
- * have a certificate for its address. A client that sends a token without TLS, or makes single
- * attempts, does not route.
+ * local reads. Requests go to the endpoints until a leader's address has responded to a probe, for
+ * which none of them waits. The client then checks that the node is in the cluster of the
+ * endpoints. If a leader fails, the request goes to the endpoints, and that address is not used for
+ * up to ten minutes. A leader gets TLS if the endpoint does, and must then have a certificate for
+ * its address. A client that sends a token without TLS, or makes single attempts, does not route.
  *
  * If other threads of the process have gets in flight at the leader, a get may go to a follower
  * instead. It is still linearizable, and goes to the leader if the follower fails or is slow. */

@@ -23,11 +23,6 @@
 
 /* ---- leaders ---- */
 
-static bool uses_tls_now(const struct trilith_client *client)
-{
-    return client_uses_tls(client->endpoints[client->endpoint], client->credentials);
-}
-
 /* Returns whether the request may bypass the endpoints and go directly to a Raft leader. It may not
  * if the access token would go to an address learned without TLS (which could be forged), or if the
  * request is for a lease or lock, whose TTL leaves no time for an extra attempt. */
@@ -36,7 +31,7 @@ static bool may_route(const struct trilith_client *client, const struct request 
     if (request->tablet == 0 || !client->is_routing || client->node[0] != '\0') return false;
     if (client->is_single_attempt || client->attempt_ms != 0) return false;
     if (client->checks_cluster && client->endpoint != client->trusted) return false;
-    return uses_tls_now(client) || !client_has_token(client);
+    return client_probe_uses_tls(client) || !client_has_token(client);
 }
 
 void client_direct_learn(struct trilith_client *client, const struct request *request,
@@ -82,7 +77,8 @@ static enum client_verdict send_directly(struct trilith_client *client,
 {
     char endpoint[sizeof CLIENT_SCHEME_TLS + ENDPOINT_BYTES_MAX];
     (void)snprintf(endpoint, sizeof endpoint, "%s%s",
-                   uses_tls_now(client) ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN, leader->address);
+                   client_probe_uses_tls(client) ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN,
+                   leader->address);
 
     uint64_t check_ms = clock_monotonic_ms() + CHECK_MS_MAX;
     if (check_ms > request->deadline_ms) check_ms = request->deadline_ms;
@@ -95,13 +91,21 @@ static enum client_verdict send_directly(struct trilith_client *client,
     return client_transfer(client, target, request, response);
 }
 
+/* Returns the tablet's leader if it is known and reachable, or else NULL. */
+static struct client_leader *find_leader(struct trilith_client *client, uint32_t tablet,
+                                         uint64_t now_ms)
+{
+    struct client_leader *leader = client_routes_find(&client->routes, tablet, now_ms);
+    return leader != NULL && client_probe_is_reachable(client, leader) ? leader : NULL;
+}
+
 enum client_verdict client_direct_attempt(struct trilith_client *client,
                                           const struct request *whole,
                                           struct trilith_response *response)
 {
     if (!may_route(client, whole)) return CLIENT_NOT_EXECUTED;
     uint64_t begin_ms = clock_monotonic_ms();
-    struct client_leader *leader = client_routes_find(&client->routes, whole->tablet, begin_ms);
+    struct client_leader *leader = find_leader(client, whole->tablet, begin_ms);
     if (leader == NULL) return CLIENT_NOT_EXECUTED;
 
     struct request request = *whole;
@@ -145,13 +149,36 @@ static bool has_spare_files(void)
     return getrlimit(RLIMIT_NOFILE, &limit) == 0 && (rlim_t)lowest_free < limit.rlim_cur / 2;
 }
 
+/* Returns the follower for a get, or NULL if the get goes to the leader. Followers that have not
+ * responded to a probe yet are passed over, so that they do not displace the others. */
+static struct client_replica *choose_follower(struct trilith_client *client, uint32_t tablet,
+                                              uint64_t now_ns)
+{
+    struct client_replica *excluded[CLIENT_TABLET_REPLICAS_MAX];
+    uint32_t excluded_count = 0;
+    struct client_replica *follower;
+    while ((follower = client_replicas_choose(client->routes.replicas, tablet, now_ns)) != NULL) {
+        struct client_leader *node = client_routes_node(&client->routes, follower->address);
+        if (node == NULL) break;
+        /* ask_follower() begins a pause if the descriptors are scarce. */
+        bool would_probe =
+            node->reach == CLIENT_REACH_UNKNOWN && now_ns / MILLISECOND_NS >= node->retry_ms;
+        if ((would_probe && !has_spare_files()) || client_probe_is_reachable(client, node)) break;
+        follower->is_excluded = true;
+        excluded[excluded_count++] = follower;
+    }
+    while (excluded_count > 0) excluded[--excluded_count]->is_excluded = false;
+    return follower;
+}
+
 /* Returns whether the follower has served the get. The leader that it names is ignored, because a
  * follower may lag. */
 static bool ask_follower(struct trilith_client *client, const char *address,
                          const struct request *whole, struct trilith_response *response)
 {
     struct client_leader *node = client_routes_node(&client->routes, address);
-    if (node == NULL || (!node->is_checked && !has_spare_files())) return false;
+    if (node == NULL || node->reach != CLIENT_REACH_PROVEN) return false;
+    if (!node->is_checked && !has_spare_files()) return false;
 
     const struct client_replica *leader =
         client_replicas_leader(client->routes.replicas, whole->tablet);
@@ -165,6 +192,7 @@ static bool ask_follower(struct trilith_client *client, const char *address,
     enum client_verdict verdict = send_directly(client, node, &request, response);
     if (response->http_status == 0) {
         node->is_checked = false;
+        node->reach = CLIENT_REACH_UNKNOWN;
         client_names_advance(node->names, 0);
         return false;
     }
@@ -181,7 +209,7 @@ static void refresh_replicas(struct trilith_client *client, const struct request
     routes->overlaps_count = 0;
     routes->refresh_ms = now_ms + REFRESH_MS;
 
-    struct client_leader *leader = client_routes_find(routes, get->tablet, now_ms);
+    struct client_leader *leader = find_leader(client, get->tablet, now_ms);
     struct request request = {.method = "GET",
                               .path = "/v1/tablets",
                               .idle_s_min = CLIENT_IDLE_S_MIN,
@@ -195,7 +223,7 @@ static void refresh_replicas(struct trilith_client *client, const struct request
                           : client_transfer(client, own, &request, &response));
 
     json_t *root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
-    const json_t *tablets = json_object_get(root, "tablets");
+    const json_t *tablets = client_replicas_find_tablets(root);
     if (tablets != NULL) {
         struct client_replicas *previous = routes->replicas;
         routes->replicas = client_replicas_create(tablets, previous);
@@ -213,14 +241,14 @@ static bool is_get(const struct request *request)
 enum trilith_status client_direct_run(struct trilith_client *client, struct request *request,
                                       struct trilith_response *response)
 {
-    if (!may_route(client, request) || !is_get(request))
-        return client_run(client, request, response);
+    if (!may_route(client, request)) return client_run(client, request, response);
+    client_probe_advance(client);
+    if (!is_get(request)) return client_run(client, request, response);
     struct client_routes *routes = &client->routes;
     routes->overlaps_count += client_gets_count() > 0;
 
     uint64_t began_ns = clock_monotonic_ns();
-    struct client_replica *follower =
-        client_replicas_choose(routes->replicas, request->tablet, began_ns);
+    struct client_replica *follower = choose_follower(client, request->tablet, began_ns);
     if (follower != NULL) {
         client_replica_begin_get(follower);
         bool is_served = ask_follower(client, follower->address, request, response);

@@ -203,6 +203,8 @@ void client_names_destroy(struct client_names *names); /* accepts NULL */
 bool client_names_await(struct client_names *names, uint32_t *endpoint, uint64_t deadline_ms);
 /* Returns the number of the endpoint's addresses, or 1 if they are not known yet. */
 uint32_t client_names_count(struct client_names *names, uint32_t endpoint);
+/* Returns whether a lookup of the endpoint's name is running, and no address is known yet. */
+bool client_names_is_pending(struct client_names *names, uint32_t endpoint);
 /* Writes the endpoint's current address in CURLOPT_CONNECT_TO format, or "" if the host is an IP
  * address or is not resolved. */
 void client_names_get_hint(struct client_names *names, uint32_t endpoint,
@@ -221,11 +223,22 @@ void client_names_leave_parent(struct client_names *names);
 #define CLIENT_ROUTE_PAUSE_MS_MIN 1000u
 #define CLIENT_ROUTE_PAUSE_MS_MAX 600000u
 
-/* A node that a response has named as a leader in its Trilith-Leader header, or a follower that has
- * been chosen for a get. */
+/* What a client knows about the way to a node's address; see send/probe.c. */
+enum client_reach { CLIENT_REACH_UNKNOWN, CLIENT_REACH_PROBING, CLIENT_REACH_PROVEN };
+
+/* The libcurl handles of a probe, which are NULL until the node's name is resolved. */
+struct client_probe {
+    void *multi;
+    void *easy;
+    struct curl_slist *hints; /* the address of the name, for CURLOPT_CONNECT_TO */
+};
+
+/* A node that a response has named as a leader, or a follower that has been chosen for a get. */
 struct client_leader {
     char address[CLIENT_ENDPOINT_BYTES_MAX]; /* "" if the slot is free */
     struct client_names *names;              /* owned; the DNS cache for this leader's host name */
+    enum client_reach reach;
+    struct client_probe probe; /* owned */
     bool is_checked; /* true if the open connection is known to lead to a node of the cluster */
     /* Logical time at which the node was last named or chosen, for LRU eviction. */
     uint64_t named_at;
@@ -237,6 +250,7 @@ struct client_leader {
 struct client_routes {
     uint64_t hops_count;  /* number of responses that have named a leader */
     uint64_t names_count; /* the clock of `named_at` */
+    bool is_probing;      /* false if no node has the state CLIENT_REACH_PROBING */
     bool has_reached;     /* true once a request sent directly to any leader has been served */
     uint64_t retry_ms;    /* the time before which no request is sent directly to a leader */
     /* The leader of each tablet, as a pointer into `leaders`; NULL if unknown. */
@@ -253,8 +267,9 @@ const char *client_tag_of_key(const void *key, size_t key_bytes, size_t *out_byt
 /* Returns a tablet number, 1 to 24. */
 uint32_t client_tablet_of_key(const void *key, size_t key_bytes);
 void client_routes_clear(struct client_routes *routes);
-/* Records the Trilith-Leader header of a response as the tablet's leader. Ignores a malformed
- * address. */
+/* Ends the node's probe, if it has one, and sets the node's state. */
+void client_routes_end_probe(struct client_leader *node, enum client_reach reach);
+/* Records the leader that a response has named for the tablet. Ignores a malformed address. */
 void client_routes_learn(struct client_routes *routes, uint32_t tablet, const char *address);
 /* Returns the tablet's cached leader, or NULL if the request should go to the configured
  * endpoints. */
@@ -264,6 +279,8 @@ struct client_leader *client_routes_find(struct client_routes *routes, uint32_t 
  * is exhausted. */
 struct client_leader *client_routes_node(struct client_routes *routes, const char *address);
 void client_routes_record_success(struct client_routes *routes, struct client_leader *leader);
+/* Leaves one address alone for a while, after which it needs a new probe. */
+void client_routes_pause(struct client_leader *leader, uint64_t lost_ms, uint64_t now_ms);
 /* Stops sending requests directly to the leader for a while. `lost_ms` is the duration of the
  * failed attempt. */
 void client_routes_record_failure(struct client_routes *routes, struct client_leader *leader,

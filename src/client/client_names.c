@@ -270,6 +270,15 @@ uint32_t client_names_count(struct client_names *names, uint32_t endpoint)
     return count > 0 ? count : 1;
 }
 
+bool client_names_is_pending(struct client_names *names, uint32_t endpoint)
+{
+    (void)pthread_mutex_lock(&names->lock);
+    const struct name *name = &names->names[endpoint];
+    bool is_pending = name->is_looking_up && !is_usable(name);
+    (void)pthread_mutex_unlock(&names->lock);
+    return is_pending;
+}
+
 void client_names_get_hint(struct client_names *names, uint32_t endpoint,
                            char out_hint[CLIENT_HINT_BYTES])
 {

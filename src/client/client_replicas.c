@@ -67,13 +67,24 @@ static struct client_replica *add_node(struct client_replicas *replicas, const c
     return node;
 }
 
+const json_t *client_replicas_find_tablets(const json_t *body)
+{
+    const json_t *group = json_object_get(body, "data_group");
+    return group != NULL ? group : json_object_get(body, "tablets");
+}
+
+static const json_t *tablet_at(const json_t *tablets, uint32_t index)
+{
+    return json_is_object(tablets) ? tablets : json_array_get(tablets, index);
+}
+
 struct client_replicas *client_replicas_create(const json_t *tablets,
                                                const struct client_replicas *previous)
 {
-    if (json_object_get(json_array_get(tablets, 0), "replicas") == NULL) return NULL;
+    if (json_object_get(tablet_at(tablets, 0), "replicas") == NULL) return NULL;
     struct client_replicas *replicas = calloc(1, sizeof *replicas);
     for (uint32_t i = 0; i < CLIENT_TABLETS_COUNT && replicas != NULL; i++) {
-        const json_t *tablet = json_array_get(tablets, i);
+        const json_t *tablet = tablet_at(tablets, i);
         struct client_replica **nodes = replicas->of_tablets[i];
         const char *leader = json_string_value(json_object_get(tablet, "leader"));
         nodes[0] = add_node(replicas, leader, previous);
@@ -109,7 +120,7 @@ static bool is_measured(const struct client_replica *replica, uint64_t now_ns)
 static bool is_usable(const struct client_replica *follower, const struct client_replica *leader,
                       uint64_t now_ns)
 {
-    if (now_ns < follower->retry_ns) return false;
+    if (follower->is_excluded || now_ns < follower->retry_ns) return false;
     if (!is_measured(follower, now_ns)) return follower->own_gets_count == 0;
     return follower->latency_ns <= SLOWNESS_MAX * leader->latency_ns;
 }

@@ -67,6 +67,8 @@ size_t client_on_header(char *data, size_t size, size_t count, void *context)
     } else if (header_is(data, bytes, "Trilith-Node", response->node, sizeof response->node)) {
         utf8_mask_unprintable(response->node);
     } else if (header_is(data, bytes, "Trilith-Leader", response->leader,
+                         sizeof response->leader) ||
+               header_is(data, bytes, "Trilith-Data-Leader", response->leader,
                          sizeof response->leader)) {
         utf8_mask_unprintable(response->leader);
     } else if (!header_is(data, bytes, "Trilith-Causal-Token", response->causal_token,

@@ -1,5 +1,6 @@
 /* client_routes.c - caches the Raft leader of each tablet (partition of the keys), as reported in
- * responses, so that the client can send requests directly to it.
+ * responses, so that the client can send requests directly to it. A cluster without shards needs no
+ * special case: it names the same leader for the keys of every tablet.
  *
  * A leader's address may be unreachable for the client, for example if the cluster is behind a
  * proxy. After a failure the address is therefore avoided for 1,000 times the duration of the
@@ -8,6 +9,7 @@
  * probably unreachable as well.
  */
 
+#include <curl/curl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -42,9 +44,22 @@ uint32_t client_tablet_of_key(const void *key, size_t key_bytes)
     return 1 + (uint32_t)(high >> 32);
 }
 
+void client_routes_end_probe(struct client_leader *node, enum client_reach reach)
+{
+    struct client_probe *probe = &node->probe;
+    if (probe->multi != NULL && probe->easy != NULL)
+        (void)curl_multi_remove_handle(probe->multi, probe->easy);
+    curl_easy_cleanup(probe->easy);
+    if (probe->multi != NULL) (void)curl_multi_cleanup(probe->multi);
+    curl_slist_free_all(probe->hints);
+    *probe = (struct client_probe){};
+    node->reach = reach;
+}
+
 void client_routes_clear(struct client_routes *routes)
 {
     for (uint32_t i = 0; i < CLIENT_LEADERS_MAX; i++) {
+        client_routes_end_probe(&routes->leaders[i], CLIENT_REACH_UNKNOWN);
         client_names_destroy(routes->leaders[i].names);
     }
     free(routes->replicas);
@@ -69,6 +84,7 @@ static struct client_leader *find_slot(struct client_routes *routes, const char 
         if (leader->named_at < oldest->named_at) oldest = leader;
     }
     forget_tablets(routes, oldest);
+    client_routes_end_probe(oldest, CLIENT_REACH_UNKNOWN);
     client_names_destroy(oldest->names);
     *oldest = (struct client_leader){};
     (void)snprintf(oldest->address, sizeof oldest->address, "%s", address);
@@ -116,16 +132,22 @@ void client_routes_record_success(struct client_routes *routes, struct client_le
     leader->pause_ms = 0;
 }
 
-void client_routes_record_failure(struct client_routes *routes, struct client_leader *leader,
-                                  uint64_t lost_ms, uint64_t now_ms)
+void client_routes_pause(struct client_leader *leader, uint64_t lost_ms, uint64_t now_ms)
 {
     uint64_t pause_ms = lost_ms * PAUSE_FACTOR;
     if (pause_ms < 2 * leader->pause_ms) pause_ms = 2 * leader->pause_ms;
     if (pause_ms < CLIENT_ROUTE_PAUSE_MS_MIN) pause_ms = CLIENT_ROUTE_PAUSE_MS_MIN;
     if (pause_ms > CLIENT_ROUTE_PAUSE_MS_MAX) pause_ms = CLIENT_ROUTE_PAUSE_MS_MAX;
+    client_routes_end_probe(leader, CLIENT_REACH_UNKNOWN);
     leader->is_checked = false;
     leader->pause_ms = pause_ms;
     leader->retry_ms = now_ms + pause_ms;
+}
+
+void client_routes_record_failure(struct client_routes *routes, struct client_leader *leader,
+                                  uint64_t lost_ms, uint64_t now_ms)
+{
+    client_routes_pause(leader, lost_ms, now_ms);
     if (!routes->has_reached) routes->retry_ms = leader->retry_ms;
     forget_tablets(routes, leader);
 }

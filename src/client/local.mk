@@ -11,8 +11,8 @@ libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/
     src/client/client_settings.c src/client/client_state.h include/trilith/client/client_waiting.h \
     src/client/client_pool.c src/client/client_internal.h include/trilith/client/client_pool.h \
     src/client/client_credentials.c include/trilith/client/client_credentials.h $(secret_sources)
-libtrilith_a_SOURCES += src/client/send/attempt.c src/client/send/follow.c src/client/send/rounds.c \
-    src/client/send/run.c src/client/send/send.h src/client/send/transfer.c
+libtrilith_a_SOURCES += src/client/send/attempt.c src/client/send/follow.c src/client/send/probe.c \
+    src/client/send/rounds.c src/client/send/run.c src/client/send/send.h src/client/send/transfer.c
 libtrilith_a_SOURCES += src/client/decode/members.c src/client/decode/members.h src/client/decode/results.c \
     src/encoding/json.c src/encoding/json_reader.c
 # The library has its own end of a failed assertion, which must not replace that of the programs.

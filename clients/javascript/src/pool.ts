@@ -218,6 +218,24 @@ export class Pool {
     }
   }
 
+  /** Opens and checks a connection for later requests, and returns whether that has succeeded in time. */
+  async probe(limitMs: number): Promise<boolean> {
+    const connection = this.#open();
+    const { socket } = connection;
+    const timer = setTimeout(() => socket.destroy(new Error("the probe has timed out")), limitMs);
+    try {
+      await once(socket, this.address.usesTls ? "secureConnect" : "connect");
+      await this.check?.((request) => this.#exchange(connection, request));
+      this.#idle.push({ ...connection, idleSince: performance.now() });
+      return true;
+    } catch {
+      socket.destroy();
+      return false;
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
   /** Closes the unused connections, so that a balancer can choose another node for the next request. */
   closeIdle(): void {
     for (const { socket } of this.#idle) socket.destroy();

@@ -77,7 +77,10 @@ export class Replicas {
   #refreshAt = -Infinity;
 
   /** `findPool` returns undefined for a malformed address. */
-  constructor(private readonly findPool: (address: string) => Pool | undefined) {}
+  constructor(
+    private readonly findPool: (address: string) => Pool | undefined,
+    private readonly isReachable: (pool: Pool) => boolean = () => true,
+  ) {}
 
   get isEmpty(): boolean {
     return this.#ofTablets.length === 0;
@@ -112,7 +115,9 @@ export class Replicas {
     const [leader] = nodes;
     if (!leader) return {};
     let best = leader;
-    for (const node of nodes) if (node.getsCount < best.getsCount && node.canRelieve(leader, now)) best = node;
+    for (const node of nodes) {
+      if (node.getsCount < best.getsCount && node.canRelieve(leader, now) && this.isReachable(node.pool)) best = node;
+    }
     return best === leader ? { leader } : { leader, follower: best };
   }
 }

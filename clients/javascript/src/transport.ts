@@ -12,9 +12,9 @@ import { ClosedError, errorOf, hasCode, type Outcome, TrilithError } from "./err
 import { Name } from "./names.js";
 import { type Breakdown, type Check, Pool, type Request, Response } from "./pool.js";
 import { Renewals } from "./renewals.js";
-import type { Replica, Tablet } from "./replicas.js";
+import type { Replica } from "./replicas.js";
 import { classify, type Failure, foreignFailure, hasTlsFailed, Retries, SESSION_COPIED } from "./retries.js";
-import { Routes, tabletOf } from "./routes.js";
+import { Routes, tabletOf, type Tablets, tabletsOf } from "./routes.js";
 import { Sessions, type WriteId } from "./sessions.js";
 import { type Address, parseAddress, type Settings } from "./settings.js";
 
@@ -80,7 +80,7 @@ function updateRoutes(
     else routes.recordBreakdown(leader, began);
     if (!response || response.status >= 500 || DENIALS.includes(response.status)) routes.forget(key);
   }
-  const address = response?.header("trilith-leader");
+  const address = response?.header("trilith-leader") ?? response?.header("trilith-data-leader");
   if (address) routes.learn(key, address);
 }
 
@@ -129,7 +129,8 @@ export class Transport {
       const address = parseAddress(name, credentials.secureContext !== undefined);
       return address && new Pool(address, undefined, shared, this.#checkCluster);
     };
-    const createRoutes = () => (settings.routing && isTokenSafe ? new Routes(hasher, createPool) : undefined);
+    const probe = (pool: Pool) => pool.probe(ATTEMPT_MS);
+    const createRoutes = () => (settings.routing && isTokenSafe ? new Routes(hasher, createPool, probe) : undefined);
     this.#tracker = new ClusterTracker(createRoutes, () => this.#sessions.abandon());
   }
 
@@ -297,6 +298,7 @@ export class Transport {
     this.#credentials.refresh(began);
     const silenceMs = Math.min(retries.beginAttempt(began), patienceMs, retries.leftMs(began) / 4);
     const result = await follower.send(withIds(call), silenceMs, retries.leftMs(began));
+    if (!(result instanceof Response)) call.cluster.routes?.distrust(follower);
     const isForeign = result instanceof Response && this.#tracker.isForeign(call.cluster, result, false);
     if (result instanceof Response && !isForeign && result.status < 300) return result;
     const { code, message } = isForeign ? foreignFailure(result) : classify(result);
@@ -309,9 +311,9 @@ export class Transport {
     const retries = new Retries(false, this.#timeoutMs, this.#attemptMs(call), performance.now());
     try {
       const { body } = await this.#run(call, retries);
-      const { cluster_id, tablets } = parseJson<{ cluster_id: string; tablets: Tablet[] }>(body);
-      cluster.longId = cluster_id;
-      cluster.routes?.replicas.learn(tablets);
+      const document = parseJson<Tablets>(body);
+      cluster.longId = document.cluster_id;
+      cluster.routes?.replicas.learn(tabletsOf(document));
     } catch {
       // The previous replicas stay in use.
     }

@@ -13,7 +13,7 @@ const { decodeBytes, encodeTxn, parseEtag } = await internal("encoding");
 const { hasReached } = await internal("feed");
 const { queuePrefix } = await internal("queue");
 const { Replicas } = await internal("replicas");
-const { tabletOf } = await internal("routes");
+const { tabletOf, tabletsOf } = await internal("routes");
 const { loadSettings } = await internal("settings");
 
 test("tablets", async () => {
@@ -41,6 +41,15 @@ test("replicas", () => {
         }
       }
     }
+  }
+});
+
+test("groups", () => {
+  for (const { body, tablet, nodes } of cases.groups) {
+    const replicas = new Replicas((address) => ({ address }));
+    replicas.learn(tabletsOf(body));
+    replicas.choose(tablet, 0).leader?.beginGet();
+    assert.deepEqual(Object.values(replicas.choose(tablet, 0)).map(({ address }) => address), nodes);
   }
 });
 

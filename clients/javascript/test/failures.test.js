@@ -279,6 +279,8 @@ for (const [name, groups, thenMs] of [
 
 // ---- routing ----
 
+const { Pool } = await internal("pool");
+const { HOPS_MIN } = await internal("routes");
 const CLOSING = { ...cases.responses.ok, headers: { ...cases.responses.ok.headers, connection: "close" } };
 
 for (const [name, cluster, reply, options, expected] of [
@@ -295,11 +297,26 @@ for (const [name, cluster, reply, options, expected] of [
     const leader = await node(cluster, reply);
     const endpoint = await node("1", { ...cases.responses.ok, headers: { "trilith-leader": leader.address } });
     const db = await open(t, `http://${endpoint.address}`, options);
-    for (let i = 0; i < 3; i++) await db.put("k", "v");
+    const probe = t.mock.method(Pool.prototype, "probe");
+    for (let i = 0; i < HOPS_MIN + 3; i++) {
+      await db.put("k", "v");
+      await probe.mock.calls[0]?.result;
+    }
     assert.equal(leader.requests.map(({ method }) => method).join(" "), expected);
-    if (reply === "lost") assert.deepEqual(writeIds([leader.requests[1], endpoint.requests[2]]), ["a2", "a2"]);
+    if (reply === "lost") assert.deepEqual(writeIds([leader.requests[1], endpoint.requests.at(-2)]), ["a10", "a10"]);
   });
 }
+
+test("no call waits for a silent leader", async (t) => {
+  const leader = await serve(t, []);
+  const headers = { "trilith-data-leader": leader.address };
+  const endpoint = await serve(t, () => ({ ...cases.responses.ok, headers }));
+  const db = await open(t, endpoint.address);
+  const send = t.mock.method(Pool.prototype, "send");
+  while (leader.requests.length === 0) await db.put("k", "v");
+  await db.put("k", "v");
+  assert(send.mock.calls.every((call) => call.this.address.name === endpoint.address));
+});
 
 const FOLLOWER_VALUE = { body: "v", headers: { etag: '"7"', "trilith-leader": CLOSED_PORT } };
 const ABSENT = { status: 404, body: { error: { code: "not_found", message: "test", outcome: "not_executed" } } };
@@ -322,6 +339,12 @@ for (const [name, reply, expected, methods] of [
     const { cluster } = transport;
     cluster.longId = "1";
     cluster.routes.replicas.learn(Array(24).fill({ leader: leader.address, replicas: [follower.address] }));
+    const probe = t.mock.method(Pool.prototype, "probe");
+    const { leader: busy } = cluster.routes.replicas.choose(1, 0);
+    busy.getsCount++;
+    assert.equal(cluster.routes.replicas.choose(1, 0).follower, undefined);
+    busy.getsCount--;
+    await probe.mock.calls[0].result;
     const key = Buffer.from("k");
     const call = (method, path) => transport.call({ method, path, key, isGet: method === "GET" }, ({ body }) => `${body}`);
     void call("GET", "/v1/kv/other").catch(() => {});

@@ -749,14 +749,35 @@ class Clusters(Base):
 
 class Routing(Base):
     async def put_after_hops(self, leader, count, *responses, **options):
-        """Lets an endpoint name the leader, makes further puts, and returns the endpoint."""
-        endpoint = await self.server(
-            *[{**OK, "headers": {"Trilith-Leader": leader.address}}] * _routes.HOPS_MIN, *responses
-        )
+        """Lets an endpoint name the leader, waits for the probe, makes further puts, and returns
+        the endpoint."""
+        hop = {**OK, "headers": {"Trilith-Leader": leader.address}}
+        endpoint = await self.server(*[hop] * (_routes.HOPS_MIN + 1), *responses)
         db = self.client(endpoint, **options)
-        for _ in range(_routes.HOPS_MIN + count):
+        for _ in range(_routes.HOPS_MIN + 1):
+            await db.put("k", "v")
+        await asyncio.gather(*db._transport.tasks._running)
+        for _ in range(count):
             await db.put("k", "v")
         return endpoint
+
+    async def test_no_call_waits_for_a_silent_leader(self):
+        leader = await self.server(SILENT)
+        endpoint = await self.server(
+            *[{**OK, "headers": {"Trilith-Data-Leader": leader.address}}] * 20
+        )
+        db = self.client(endpoint)
+        db._transport.cluster.long_id = "a"
+        for _ in range(20):
+            await db.put("k", "v")
+        await leader.wait_for_requests(1)
+        self.assertEqual((leader.targets(), leader.has_disconnected.is_set()), (["/v1/tablets"], 0))
+
+    async def test_a_local_read_stays_at_the_endpoint(self):
+        response = {**OK, "headers": {"ETag": '"7"', "Trilith-Data-Leader": "a:1"}}
+        db = self.client(await self.server(response))
+        await db.get("k", local=True)
+        self.assertEqual(db._transport.cluster.routes._leaders, {})
 
     async def test_each_connection_to_a_leader_is_verified(self):
         last = {**OK, "headers": {"Connection": "close"}}
@@ -793,6 +814,8 @@ class Followers(Base):
         db._transport.cluster.long_id = "a"
         tablet = {"leader": leader.address, "replicas": [leader.address, follower.address]}
         db._transport.cluster.replicas.learn([tablet] * 24)
+        self.assertFalse(db._transport.is_reachable(f"http://{follower.address}"))
+        await asyncio.gather(*db._transport.tasks._running)
         other = asyncio.ensure_future(db.get("other"))
         await leader.wait_for_requests(1)
         value = await db.get("k")
@@ -822,6 +845,13 @@ class Followers(Base):
             replicas.end_get()
         self.assertEqual([i for i in range(3 * count) if replicas.begin_get(0)], [count])
         self.assertTrue(replicas.begin_get(_replicas.REFRESH_SECONDS))
+
+    def test_groups(self):
+        for case in CASES["groups"]:
+            replicas = _replicas.Replicas()
+            replicas.learn(_replicas.tablets_of(case["body"]))
+            nodes = replicas._of_tablets.get(case["tablet"], [])
+            self.assertEqual([node.address for node in nodes], case["nodes"])
 
     def test_a_tablet_without_replicas_or_a_leader_has_no_followers(self):
         replicas = _replicas.Replicas()

@@ -6,9 +6,11 @@ I/O, and does not affect the routes to the leaders.
 """
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from ._routes import TABLETS_COUNT
 from ._settings import is_address
 
 OVERLAPS_MIN = 256  # the number of overlapping gets that justify a request for the replicas
@@ -68,6 +70,13 @@ class Replica:
             self.retry_at, self.latency = now + self.pause, 0
 
 
+def tablets_of(document: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns the list of /v1/tablets. Without shards, the data group stands for every tablet."""
+    if "data_group" in document:
+        return [document["data_group"]] * TABLETS_COUNT
+    return list(document["tablets"])
+
+
 class Replicas:
     def __init__(self) -> None:
         self.gets_count = 0  # the gets in flight at all nodes
@@ -98,12 +107,15 @@ class Replicas:
                 of_tablets[number] = [known.setdefault(text, Replica(text)) for text in addresses]
         self._of_tablets = of_tablets
 
-    def choose(self, tablet: int, now: float) -> tuple[Replica | None, Replica | None]:
+    def choose(
+        self, tablet: int, now: float, is_reachable: Callable[[str], bool] = lambda _: True
+    ) -> tuple[Replica | None, Replica | None]:
         """Returns the tablet's leader if that is known, and the follower for a get, if any."""
         if not (nodes := self._of_tablets.get(tablet)):
             return None, None
         best = leader = nodes[0]
         for node in nodes:
-            if node.gets_count < best.gets_count and node.can_relieve(leader, now):
+            is_better = node.gets_count < best.gets_count and node.can_relieve(leader, now)
+            if is_better and is_reachable(node.address):
                 best = node
         return leader, None if best is leader else best

@@ -172,7 +172,7 @@ class Store:
             "GET",
             key_target(name, at=at, consistency=local and "local"),
             lambda response: item_of_response(name, response.headers, response.body),
-            key=name,
+            key=None if local else name,
             may_use_follower=not local,
         )
         try:

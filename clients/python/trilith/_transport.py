@@ -27,7 +27,7 @@ from ._io import Io
 from ._io.loop import LoopIo, call_in
 from ._io.turns import Turns
 from ._renewals import Renewals
-from ._replicas import Replica
+from ._replicas import Replica, tablets_of
 from ._routes import tablet_of
 from ._runtime import Tasks, now, pauses
 from ._sessions import Sessions, WriteId
@@ -43,6 +43,7 @@ _ATTEMPT_SECONDS_MIN = 1.0  # the time that a healthy node may need, however sho
 _REQUEST_BYTES_MAX = 2 << 20  # the largest --max-value-size
 _TXN_BYTES_MAX = 4 << 20  # the limit of the JSON of a transaction
 _LEADER_SECONDS = 2.0  # the silence that ends an attempt at a leader
+_PROBE_SECONDS = 10.0  # the timeout of a probe, which includes a slow lookup of the name
 _RENEWAL_SECONDS_MIN = 0.5  # the least time for one attempt to renew
 _RETRY_SECONDS_MIN = 0.5  # the time that must be left for a retry
 # Another node may not have these errors, but waiting does not help.
@@ -220,11 +221,40 @@ class Transport:
         """Reads the replicas of all tablets, if possible from the key's leader. After a failure the
         previous replicas stay in use."""
         request: Request[list[Any]] = Request(
-            "read", "GET", "/v1/tablets", member("tablets", list), key=key
+            "read", "GET", "/v1/tablets", lambda got: tablets_of(json.loads(got.body)), key=key
         )
         with contextlib.suppress(TrilithError, *MALFORMED):
             call = _Call(self, request, now() + self.settings.timeout)
             self.cluster.replicas.learn(await call.run())
+
+    def is_reachable(self, origin: str) -> bool:
+        """Returns whether a replica has responded since its last failure. Otherwise a probe finds
+        that out in the background, because the address may lead nowhere in the client's network."""
+        routes = self.cluster.routes
+        if origin in routes.reachable:
+            return True
+        if routes.begin_probe(origin):
+            background = self.in_background().through(self.loop_io)
+            call_in(self.loop_io.loop, lambda: self.tasks.start(background._probe(origin)))
+        return False
+
+    async def _probe(self, origin: str) -> None:
+        """Opens a connection to a replica, and checks its cluster."""
+        endpoint, deadline, connection = Endpoint(origin), now() + _PROBE_SECONDS, None
+        try:
+            endpoint = await self.endpoints.resolve(endpoint, deadline, self.io)
+            connection = self.take_connection(endpoint)
+            await self._verify(connection, deadline)
+        except BaseException as error:
+            if connection:
+                self.pool.discard(connection)
+            self.cluster.routes.end_probe(origin, False)
+            if not isinstance(error, TrilithError):
+                raise
+            self.endpoints.avoid(endpoint, self.io)
+        else:
+            self.pool.release(connection)
+            self.cluster.routes.end_probe(origin, True)
 
     def take_connection(self, endpoint: Endpoint) -> Connection:
         """Returns a connection to a resolved endpoint, which the caller must pass to attempt()."""
@@ -256,6 +286,7 @@ class Transport:
                     self.pool.discard_idle(connection.endpoint)
                 if not error.status:
                     self.sessions.abandon()
+                    self.cluster.routes.reachable.discard(connection.origin)
             raise
         except BaseException:
             self.pool.discard(connection)
@@ -293,12 +324,10 @@ class Transport:
             raise (Unavailable if is_refused else OutcomeUnknown)(
                 "other_cluster", f"{connection.origin} belongs to another cluster", response.status
             )
-        if (
-            request.key
-            and self.settings.routing
-            and (leader := text_of(response.headers, b"trilith-leader"))
-        ):
-            cluster.routes.learn(request.key, leader)
+        if request.key and self.settings.routing:
+            for name in (b"trilith-leader", b"trilith-data-leader"):
+                if leader := text_of(response.headers, name):
+                    cluster.routes.learn(request.key, leader)
         if response.status < 500 and response.status != 401:
             self.settings.credentials.record_success()
         if response.status in (200, 201):
@@ -399,7 +428,7 @@ class _Call(Generic[T]):
         try:
             if replicas.begin_get(now()):
                 transport.begin_refresh_of_replicas(key)
-            leader, follower = replicas.choose(tablet_of(key), now())
+            leader, follower = replicas.choose(tablet_of(key), now(), self._is_reachable)
             if leader and follower:
                 try:
                     return await _count_get(follower, self._try_follower(follower, leader))
@@ -411,6 +440,9 @@ class _Call(Generic[T]):
             return await (_count_get(leader, attempts) if leader else attempts)
         finally:
             replicas.end_get()
+
+    def _is_reachable(self, address: str) -> bool:
+        return self._transport.is_reachable(self._transport.cluster.routes.origin_of(address))
 
     async def _try_follower(self, follower: Replica, leader: Replica) -> T:
         request = self._request
@@ -424,7 +456,8 @@ class _Call(Generic[T]):
 
     async def _try_leader_first(self) -> T:
         routes = self._transport.cluster.routes
-        if self._request.key and (leader := routes.find(self._request.key)):
+        leader = routes.find(self._request.key) if self._request.key else None
+        if leader and self._transport.is_reachable(leader):
             began = now()
             try:
                 result = await self._attempt(

@@ -30,6 +30,7 @@ struct client_replica {
     uint64_t measured_ns;        /* the time of the last measurement */
     uint64_t pause_ns;           /* the pause after the last failure; 0 after a success */
     uint64_t retry_ns;           /* the end of that pause */
+    bool is_excluded;            /* true while the owner keeps this follower from being chosen */
 };
 
 struct client_replicas {
@@ -39,9 +40,12 @@ struct client_replicas {
     struct client_replica nodes[CLIENT_REPLICAS_MAX];
 };
 
-/* Returns the replicas in the array `tablets` of /v1/tablets, or NULL if it names none or memory is
- * exhausted. The caller frees the result. It inherits the measurements and pauses of `previous`,
- * which may be NULL, and must have no gets in flight. */
+/* Returns the array `tablets` of /v1/tablets, or without shards the object `data_group`, which
+ * stands for every tablet. Returns NULL if the body has neither. */
+const json_t *client_replicas_find_tablets(const json_t *body);
+/* Returns the replicas in the result of client_replicas_find_tablets(), or NULL if it names none or
+ * memory is exhausted. The caller frees the result. It inherits the measurements and pauses of
+ * `previous`, which may be NULL, and must have no gets in flight. */
 struct client_replicas *client_replicas_create(const json_t *tablets,
                                                const struct client_replicas *previous);
 /* Returns the tablet's leader, or NULL if that is not known. Accepts NULL for `replicas`. */

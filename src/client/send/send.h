@@ -59,9 +59,19 @@ enum client_verdict client_transfer(struct trilith_client *client, struct target
 void client_drop_connection(const struct trilith_client *client);
 /* Keeps copies of a process from sharing a session, in which their writes would get in each
  * other's way. A copy from a snapshot has the same pid, but loses its connections. The child of a
- * fork() also gets its own connections; the inherited libcurl handle is not destroyed, because that
- * would end the parent's TLS connections. Returns false if memory is exhausted. */
+ * fork() also gets its own connections; the inherited libcurl handles are not destroyed, because
+ * that would end the parent's TLS connections. Returns false if memory is exhausted. */
 bool client_detect_copy(struct trilith_client *client);
+
+/* ---- probe.c ---- */
+
+/* Returns whether replicas get TLS, which they do if the current endpoint does. */
+bool client_probe_uses_tls(const struct trilith_client *client);
+/* Returns whether the node's address has responded since its last failure. Otherwise begins a
+ * probe, unless one is running or the address is being avoided. Never waits. */
+bool client_probe_is_reachable(struct trilith_client *client, struct client_leader *node);
+/* Lets all probes do what is possible without waiting, and records their results. */
+void client_probe_advance(struct trilith_client *client);
 
 /* ---- attempt.c ---- */
 

@@ -356,6 +356,7 @@ bool client_detect_copy(struct trilith_client *client)
     client_names_leave_parent(client->names);
     for (uint32_t i = 0; i < CLIENT_LEADERS_MAX; i++) {
         client_names_leave_parent(client->routes.leaders[i].names);
+        client->routes.leaders[i].probe = (struct client_probe){};
     }
     client_routes_clear(&client->routes);
     return true;

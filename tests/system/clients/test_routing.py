@@ -198,9 +198,9 @@ def test_wrong_address_of_a_leader_gets_no_key_and_no_token(plain, fake, tmp_pat
         assert bench(proxy, *fill)["ok"] == 500
         assert len(fake.asked) == 1
         import_lines(proxy)
-        assert {asked[:2] for asked in fake.asked} == {("GET", "/v1/tablets")}
-        # Each of the import's four clients checks the address itself.
-        assert 1 <= len(fake.asked) - 1 <= 4 * (1 if fake.is_silent else 6)
+        assert {asked[:2] for asked in fake.asked} <= {("GET", "/v1/tablets"), ("GET", "/livez")}
+        # Each of the import's four clients probes and checks the address itself.
+        assert 1 <= len(fake.asked) - 1 <= 4 * (1 if fake.is_silent else 12)
 
 
 def start_load(entry, key):

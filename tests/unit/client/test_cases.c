@@ -140,6 +140,23 @@ Test(cases, replicas)
     json_decref(tablets);
 }
 
+Test(cases, groups)
+{
+    json_t *row;
+    for (size_t i = 0; (row = row_of("groups", i)) != NULL; i++) {
+        struct client_replicas *replicas = client_replicas_create(
+            client_replicas_find_tablets(json_object_get(row, "body")), NULL);
+        json_int_t tablet = json_integer_value(json_object_get(row, "tablet"));
+        for (size_t k = 0; k < CLIENT_TABLET_REPLICAS_MAX; k++) {
+            const char *name = json_string_value(json_array_get(json_object_get(row, "nodes"), k));
+            const struct client_replica *node =
+                replicas != NULL ? replicas->of_tablets[tablet - 1][k] : NULL;
+            cr_assert_str_eq(node != NULL ? node->address : "", name != NULL ? name : "");
+        }
+        free(replicas);
+    }
+}
+
 static void expect_urls(const char *list, const char *expected)
 {
     char urls[1024] = "";

@@ -490,6 +490,8 @@ static void expect_slow_upload(bool is_routed)
     if (!is_routed) trilith_client_set_idle_timeout(client, 1);
     for (uint32_t i = 0; is_routed && i < CLIENT_HOPS_MIN; i++)
         client_routes_learn(&client->routes, tablet_of_key(bytes_of("k")), server.endpoint);
+    if (is_routed)
+        client_routes_node(&client->routes, server.endpoint)->reach = CLIENT_REACH_PROVEN;
 
     static char value[UPLOAD_BYTES];
     struct trilith_response response;
@@ -498,6 +500,30 @@ static void expect_slow_upload(bool is_routed)
     trilith_response_clear(&response);
     trilith_client_destroy(client);
     server_stop(&server, thread);
+}
+
+Test(client, no_request_waits_for_a_silent_leader)
+{
+    struct server leader = {};
+    pthread_t leader_thread, thread;
+    server_start(&leader, &leader_thread); /* accepts no connection */
+    static const char reply[] = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+    struct server server = {.responses = {reply, reply}, .responses_count = 2};
+    server_start(&server, &thread);
+
+    struct trilith_client *client = trilith_client_create(server.endpoint, 20000);
+    for (uint32_t i = 0; i < CLIENT_HOPS_MIN; i++)
+        client_routes_learn(&client->routes, tablet_of_key(bytes_of("k")), leader.endpoint);
+    for (uint32_t i = 0; i < server.responses_count; i++) {
+        struct trilith_response response;
+        cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_OK);
+        trilith_response_clear(&response);
+        const struct client_leader *node = client_routes_node(&client->routes, leader.endpoint);
+        cr_assert(node->reach == CLIENT_REACH_PROBING && node->retry_ms == 0);
+    }
+    trilith_client_destroy(client);
+    server_stop(&server, thread);
+    server_stop(&leader, leader_thread);
 }
 
 Test(client, slow_upload_is_not_abandoned, .timeout = 600)
