@@ -186,18 +186,26 @@ paths:
     post:
       operationId: updateValue
       tags: [values]
-      summary: Appends to a value, adds to an integer, or sets when a key expires
+      summary: Appends to a value, adds to an integer, sets when a key expires, or takes or releases a lock
       parameters:
         - $ref: '#/components/parameters/Ttl'
         - $ref: '#/components/parameters/Lease'
         - name: op
           in: query
           required: true
-          schema: {type: string, enum: [append, incr, touch]}
+          schema: {type: string, enum: [append, incr, touch, lock, unlock]}
         - name: by
           in: query
           description: The amount to add; only for op=incr
           schema: {type: integer, format: int64, default: 1}
+        - name: holder
+          in: query
+          description: A random id for one acquisition of a lock; required for op=lock, and for op=unlock without If-Match
+          schema: {type: string, pattern: '^[A-Za-z0-9_-]{16,64}$'}
+        - name: wait
+          in: query
+          description: How long op=lock waits in the lock's queue, in seconds or with a unit; at most a day
+          schema: {type: string, default: '0', example: 500ms}
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
@@ -205,7 +213,7 @@ paths:
         - $ref: '#/components/parameters/Nonce'
         - $ref: '#/components/parameters/CausalToken'
       requestBody:
-        description: The data to append; only for op=append
+        description: The data to append for op=append, or the value of the lock for op=lock
         content:
           application/octet-stream:
             schema: {type: string, format: binary}
@@ -3931,8 +3939,8 @@ components:
               key: {type: string}
               key_encoding: {type: string, enum: [base64]}
               revision: {type: integer, format: int64}
-              version: {type: integer, format: int64}
-              replaced: {type: boolean, description: Absent for op=incr and op=touch}
+              version: {type: integer, format: int64, description: 0 for op=unlock}
+              replaced: {type: boolean, description: Only for PUT and op=append}
               length: {type: integer, description: Only for op=append}
               value: {type: integer, format: int64, description: Only for op=incr}
     Error:
@@ -4333,7 +4341,8 @@ components:
         op:
           type: string
           enum: [put, delete, append, list_append, incr, txn, mark, load, seal, touch, grant, renew, revoke, tick, delete_range,
-                 compact, prepare, decide, finish, resolve, forget, hold, release, rule, sweep, purge, read_only, genesis, configuration]
+                 compact, prepare, decide, finish, resolve, forget, hold, release, rule, sweep, purge, read_only, lock, unlock,
+                 genesis, configuration]
         ttl: {$ref: '#/components/schemas/Ttl'}
         lease: {$ref: '#/components/schemas/LeaseId'}
         author: {type: string, description: The name of the token that sent the command; absent for anonymous clients and below format 9}

@@ -7,6 +7,7 @@
 #include "replay_taint.h"
 
 #include "trilith/wire/txn.h"
+#include "trilith/wire/waiters.h"
 
 /* The way in which a command uses a row. */
 enum use { USE_READ, USE_COMPARE_REVISION, USE_WRITE };
@@ -183,6 +184,19 @@ static bool visit_renewed(struct taint *taint, const struct command *command, bo
     return is_unknown;
 }
 
+/* A command of a lock depends on the lock's key, on its queue, and on the leases of the entries. */
+static bool visit_lock(struct taint *taint, const struct command *command, bool is_skipped)
+{
+    struct waiters names;
+    waiters_init(&names, command->key, (command->lock_flags & LOCK_HAS_SHARDS) != 0);
+    bool is_unknown = visit_key(taint, command->key, USE_WRITE, is_skipped);
+    if (names.prefix_bytes > 0)
+        is_unknown |= visit_range(taint, waiters_prefix(&names), waiters_end(&names), is_skipped);
+    return is_unknown || taint->table->has_lost_expiry ||
+           (command->condition == CONDITION_REVISION &&
+            visit_key(taint, command->key, USE_COMPARE_REVISION, false));
+}
+
 /* ---- transactions across tablets ---- */
 
 /* A PREPARE reads its rows only to refuse keys that are due to expire. If that outcome is unknown,
@@ -263,6 +277,9 @@ static bool visit_command(struct taint *taint, const struct command *command,
     case COMMAND_TICK:
         if (is_skipped) skip_tick(taint);
         return taint->table->has_lost_expiry;
+    case COMMAND_LOCK:
+    case COMMAND_UNLOCK:
+        return visit_lock(taint, command, is_skipped);
     case COMMAND_PREPARE:
         return visit_prepare(taint, command, is_skipped);
     case COMMAND_DECIDE:

@@ -75,6 +75,7 @@ libhttp_a_SOURCES += \
     src/http/kv/hosts.c \
     src/http/kv/kv.c src/http/kv/kv.h \
     src/http/kv/leases.c \
+    src/http/kv/lock.c \
     src/http/kv/merge.c src/http/kv/merge.h \
     src/http/kv/params.c \
     src/http/kv/scan.c \

@@ -13,6 +13,7 @@
 
 #include "protocol/protocol.h"
 #include "etcd/etcd.h"
+#include "kv/kv.h"
 #include "overview/overview.h"
 #include "status/metrics.h"
 
@@ -201,6 +202,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     h2o_linklist_init_anchor(&server->streams);
     h2o_linklist_init_anchor(&server->starved);
     h2o_linklist_init_anchor(&server->lists);
+    h2o_linklist_init_anchor(&server->lock_waiters);
 
     enum tl_err result = http_socket_try(server, out_fault);
     if (result == TL_OK)
@@ -332,6 +334,7 @@ void http_server_close(struct http_server *server, void (*on_closed)(void *conte
     close_listeners(server, on_listener_closed);
     token_cache_cancel(server);
     streams_tick_now(server);
+    lock_waiters_stop(server);
     h2o_context_request_shutdown(&server->http1->context);
     http_connections_announce_stop(server);
     int err = uv_timer_start(&server->close_timer, on_grace_over, HTTP_CLOSE_GRACE_MS, 0);

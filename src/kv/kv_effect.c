@@ -7,6 +7,7 @@
 #include "trilith/kv/kv_effect.h"
 
 #include "kv_internal.h"
+#include "trilith/wire/waiters.h"
 
 /* What a version needs beside its key and value: two rows' headers, and its entry in the index. */
 constexpr uint64_t VERSION_BYTES = 2 * ROW_HEADER_BYTES + 64 + AUTHOR_BYTES_MAX;
@@ -64,6 +65,17 @@ static void add_op(const struct kv_outlook *outlook, const struct command *comma
     effect->other_bytes += VERSION_BYTES + 2 * op->key.count + op->content_type.count;
 }
 
+/* Adds a hand-over, which copies a waiter's value. With rules, the lock's key and two entries may
+ * also get versions. */
+static void add_hand_over(const struct kv_outlook *outlook, const struct command *command,
+                          struct effect *effect)
+{
+    effect->rewritten_bytes += LOCK_VALUE_BYTES_MAX;
+    if (!has_rules(outlook)) return;
+    effect->copied_bytes += 2 * LOCK_VALUE_BYTES_MAX;
+    effect->other_bytes += 3 * (VERSION_BYTES + 2 * (command->key.count + WAITER_SUFFIX_BYTES_MAX));
+}
+
 /* Returns whether a sweep may copy values, which it does only for a rule that is being built. */
 static bool may_adopt(const struct version_rules *rules)
 {
@@ -99,6 +111,8 @@ uint64_t kv_effect_bytes(const struct kv_outlook *outlook, const struct command 
     struct effect effect = {};
     add_op(outlook, command, &op, &effect);
     txn_destroy(txn);
+    if (command->type == COMMAND_LOCK || command->type == COMMAND_UNLOCK)
+        add_hand_over(outlook, command, &effect);
     return TL_MIN(effect.rewritten_bytes, TXN_EFFECT_BYTES_MAX) +
            TL_MIN(effect.copied_bytes, TXN_EFFECT_BYTES_MAX) + effect.other_bytes;
 }

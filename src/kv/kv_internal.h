@@ -3,7 +3,7 @@
  * Role:       One entry being applied; rows (kv_row.c); transactions (kv_txn.c); idempotency
  *             records (kv_records.c); new values (kv_value.c); deadlines and leases (kv_lease.c);
  *             deletions of many keys (kv_deletion.c); transactions across tablets (kv_attempt.c);
- *             lasting versions (kv_versions.c, kv_sweep.c).
+ *             lasting versions (kv_versions.c, kv_sweep.c); the locks of clients (kv_waiters.c).
  * Thread:     as kv_state.h.
  */
 
@@ -32,8 +32,9 @@ struct kv_apply {
     struct buf **changed_keys; /* points to kv_state.changed_keys */
     size_t previous_bytes; /* total size of the previous rows in this entry's watch events so far */
     bool keeps_previous;   /* true if the events are known to fit with all previous rows */
-    struct kv_attempts *attempts; /* points to kv_state.attempts */
-    struct kv_versions *versions; /* points to kv_state.versions */
+    struct kv_attempts *attempts;      /* points to kv_state.attempts */
+    struct kv_versions *versions;      /* points to kv_state.versions */
+    struct kv_queue_head *queue_heads; /* points to kv_state.queue_heads */
     /* The next three fields describe the versions that this entry writes. */
     struct bytes author;
     uint64_t attempt_us;
@@ -57,6 +58,9 @@ enum tl_err kv_apply_corrupt(struct kv_apply *apply, const char *reason);
 
 /* Makes a new buf the results of the entry, and takes its ownership. */
 void kv_apply_set_results(struct kv_apply *apply, struct buf *results, struct kv_result *result);
+
+/* Sets the result of a command that a read-only group does not execute. */
+void kv_refuse_as_read_only(struct kv_apply *apply, struct kv_result *result);
 
 /* Asserts K1 and K2 (kv_state.c). Called by the functions that change `group`. */
 void kv_apply_check(const struct kv_apply *apply);
@@ -316,11 +320,20 @@ enum tl_err kv_lease_read(struct kv_apply *apply, uint64_t id, struct kv_lease *
 /* Replaces `old` by `lease`, or deletes it if `lease` is NULL. Does not change its keys. */
 void kv_lease_write(struct kv_apply *apply, const struct kv_lease *old, const struct lease *lease);
 
+/* Ends a lease as a revocation does, but leaves its keys, if it has any, to the next ticks. */
+enum tl_err kv_lease_end(struct kv_apply *apply, uint64_t id);
+
 /* Executes a COMMAND_GRANT, COMMAND_RENEW or COMMAND_REVOKE. */
 enum tl_err kv_lease_do(struct kv_apply *apply, const struct command *command,
                         struct kv_result *result);
 /* Executes a COMMAND_TICK. */
 enum tl_err kv_lease_tick(struct kv_apply *apply, struct kv_result *result);
+
+/* ---- kv_waiters.c ---- */
+
+/* Executes a COMMAND_LOCK or COMMAND_UNLOCK whose condition holds. `lock` is the row of its key. */
+enum tl_err kv_waiters_do(struct kv_apply *apply, const struct command *command,
+                          const struct kv_row *lock, struct kv_result *result);
 
 /* ---- kv_restore.c ---- */
 

@@ -174,6 +174,33 @@ static void end_lease(struct kv_apply *apply, const struct kv_lease *old, bool i
     kv_lease_write(apply, old, is_whole ? NULL : &ended);
 }
 
+struct key_search {
+    struct bytes prefix;
+    bool is_found;
+};
+
+static bool on_lease_item(void *context, struct bytes env_key, struct bytes value)
+{
+    struct key_search *search = context;
+    if (!bytes_have_prefix(env_key, search->prefix)) return false;
+    search->is_found = value.data != NULL && env_key.count > search->prefix.count;
+    return !search->is_found;
+}
+
+enum tl_err kv_lease_end(struct kv_apply *apply, uint64_t id)
+{
+    struct kv_lease old;
+    enum tl_err err = kv_lease_read(apply, id, &old);
+    if (err != TL_OK) return err;
+    if (!old.exists) return kv_apply_corrupt(apply, "the lease of a key is missing");
+
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    struct key_search search = {.prefix = lease_key_make(id, no_key, buffer)};
+    err = kv_table_walk(apply->table, search.prefix, on_lease_item, &search);
+    if (err == TL_OK) end_lease(apply, &old, !search.is_found, true);
+    return err;
+}
+
 /* ---- the commands of leases ---- */
 
 /* Creates a lease. A generated id depends on the entry's hash, so that a client cannot mistake a

@@ -4,6 +4,7 @@
 
 #include "kv_internal.h"
 #include "trilith/wire/snapshot_chunk.h"
+#include "trilith/wire/waiters.h"
 
 #define COMPARED_VALUES_MAX 8u /* more of them may be too large for the loop thread to wait for */
 #define QUEUE_STEP 64u         /* the least number of queue items that are added at once */
@@ -159,6 +160,21 @@ static void add_whole_range(struct prefetch *prefetch, const struct command *com
     prefetch_add_rows(prefetch, range);
 }
 
+/* Adds the key of a lock, and the entries of its queue with their leases. */
+static void add_lock(struct prefetch *prefetch, const struct command *command)
+{
+    struct waiters names;
+    waiters_init(&names, command->key, (command->lock_flags & LOCK_HAS_SHARDS) != 0);
+    prefetch_add_row(prefetch, command->key);
+    if (names.prefix_bytes == 0) return;
+
+    /* The end is the prefix and some digits, so both bounds can share their bytes. */
+    prefetch_add_rows(prefetch, (struct prefetch_range){.start = waiters_prefix(&names),
+                                                        .end = waiters_end(&names),
+                                                        .items_max = 2 * LOCK_WAITERS_MAX,
+                                                        .bytes_max = KV_DELETION_BYTES_MAX});
+}
+
 /* Returns which versions the command may read together with its keys. */
 static enum prefetch_versions versions_of(const struct version_rules *rules,
                                           const struct command *command)
@@ -216,6 +232,8 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
     } else if (command.type == COMMAND_REVOKE) {
         prefetch_add_lease(prefetch, command.lease, bytes_make(NULL, 0), KV_DELETION_KEYS_MAX + 2,
                            true);
+    } else if (command.type == COMMAND_LOCK || command.type == COMMAND_UNLOCK) {
+        add_lock(prefetch, &command);
     } else if (command.type == COMMAND_RENEW) {
         for (uint32_t i = 0; i < renew_count(&command); i++)
             add_op(prefetch, &(struct txn_op){.lease = renew_lease(&command, i)});

@@ -125,6 +125,9 @@ static enum tl_err do_key_request(struct kv_apply *apply, const struct command *
     if (command->type == COMMAND_TOUCH) {
         return kv_row_touch(apply, command, &old, result);
     }
+    if (command->type == COMMAND_LOCK || command->type == COMMAND_UNLOCK) {
+        return kv_waiters_do(apply, command, &old, result);
+    }
 
     struct kv_value value;
     err = kv_row_new_value(apply, command, &old, &value, &result->status);
@@ -172,6 +175,8 @@ static enum tl_err do_request(struct kv_apply *apply, const struct command *comm
     case COMMAND_INCR:
     case COMMAND_LIST_APPEND:
     case COMMAND_TOUCH:
+    case COMMAND_LOCK:
+    case COMMAND_UNLOCK:
         return do_key_request(apply, command, result);
     case COMMAND_DELETE_RANGE:
         return kv_delete_range(apply, command, result);
@@ -224,6 +229,13 @@ static enum tl_err do_request(struct kv_apply *apply, const struct command *comm
 
 /* ---- a read-only group ---- */
 
+void kv_refuse_as_read_only(struct kv_apply *apply, struct kv_result *result)
+{
+    result->status = KV_READ_ONLY;
+    result->revision = result->version = 0;
+    kv_apply_set_results(apply, buf_copy(group_state_message(&apply->group)), result);
+}
+
 /* Returns whether any branch of a transaction writes. A transaction across tablets is judged only
  * by its home, which has the record of an earlier copy. */
 static bool txn_may_write(const struct command *command)
@@ -237,7 +249,8 @@ static bool txn_may_write(const struct command *command)
 }
 
 /* Sets the status KV_READ_ONLY if the group is read-only, and the command may change a key or
- * create a lease. Renewals continue, and so do the ends of leases and TTLs. */
+ * create a lease. Renewals continue, and so do the ends of leases and TTLs. A COMMAND_LOCK may be
+ * a renewal, so kv_waiters_do() judges it. */
 static enum tl_err check_read_only(struct kv_apply *apply, const struct command *command,
                                    struct kv_result *result)
 {
@@ -253,10 +266,7 @@ static enum tl_err check_read_only(struct kv_apply *apply, const struct command 
         if (err != TL_OK) return err;
         is_refused = row.exists && !expiry_is_set(row.header.expiry);
     }
-    if (!is_refused) return TL_OK;
-
-    result->status = KV_READ_ONLY;
-    kv_apply_set_results(apply, buf_copy(group_state_message(&apply->group)), result);
+    if (is_refused && command->type != COMMAND_LOCK) kv_refuse_as_read_only(apply, result);
     return TL_OK;
 }
 
@@ -423,6 +433,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
         .changed_keys = &state->changed_keys,
         .attempts = &state->attempts,
         .versions = &state->versions,
+        .queue_heads = state->queue_heads,
         .first_deadline_us = state->first_deadline_us,
         .tick_deadline_us = state->tick_deadline_us,
         .oldest_record_position = state->oldest_record_position,

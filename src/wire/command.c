@@ -6,6 +6,7 @@
 #include "trilith/wire/formats.h"
 #include "trilith/wire/restore.h"
 #include "trilith/wire/versions.h"
+#include "trilith/wire/waiters.h"
 
 #define TYPE_AT 1u /* offset in the payload, like the other *_AT constants */
 #define FLAGS_AT 3u
@@ -139,10 +140,10 @@ static bool lengths_are_valid(const struct command *command)
     size_t key_limit = is_for_key || is_for_range ? KEY_BYTES_MAX : 0;
     if (command->key.count > key_limit || (is_for_key && command->key.count == 0)) return false;
 
-    /* Only the value of a key has a content type. */
+    /* Only the value of a key has a content type, which also names the holder of a lock. */
     size_t limit = value_limit(command);
-    if (command->content_type.count > (is_for_key && limit > 0 ? CONTENT_TYPE_BYTES_MAX : 0))
-        return false;
+    bool has_type = (is_for_key && limit > 0) || command->type == COMMAND_UNLOCK;
+    if (command->content_type.count > (has_type ? CONTENT_TYPE_BYTES_MAX : 0)) return false;
 
     return is_renew_list(command) ? fits_renew_list(command->value) : command->value.count <= limit;
 }
@@ -213,7 +214,10 @@ static bool timing_is_valid(const struct command *command)
         return command->is_timed && !has_ttl && has_lease != is_renew_list(command);
     case COMMAND_REVOKE:
         return command->is_timed && !has_ttl && has_lease;
+    case COMMAND_LOCK:
+        return command->is_timed && has_ttl && !has_lease;
     case COMMAND_TICK:
+    case COMMAND_UNLOCK:
         return command->is_timed && !has_ttl && !has_lease;
     case COMMAND_TXN:
     case COMMAND_LOAD:
@@ -273,6 +277,14 @@ static bool body_is_valid(const struct command *command)
         return rule_of_command(command, &rule);
     case COMMAND_SWEEP:
         return command->items_max <= SWEEP_ITEMS_MAX;
+    case COMMAND_LOCK:
+        return command->condition == CONDITION_NONE && command->content_type.count > 0 &&
+               command->value.count <= LOCK_VALUE_BYTES_MAX &&
+               command->lock_flags <= (LOCK_HAS_SHARDS | LOCK_MAY_WAIT);
+    case COMMAND_UNLOCK:
+        return command->lock_flags <= LOCK_HAS_SHARDS &&
+               command->condition ==
+                   (command->content_type.count > 0 ? CONDITION_NONE : CONDITION_REVISION);
     case COMMAND_READ_ONLY:
         return command->is_read_only <= 1 &&
                command->value.count <= command->is_read_only * READ_ONLY_MESSAGE_BYTES_MAX;

@@ -108,6 +108,13 @@ uint64_t lease_id_make(uint32_t tablet, uint64_t hash)
     return TAGGED_ID_FIRST + tablet * TABLET_IDS + hash % (TABLET_IDS / 2);
 }
 
+uint64_t lease_id_of_waiters(uint32_t tablet)
+{
+    TL_ASSERT(tablet <= TABLETS_COUNT);
+    uint64_t end = tablet == 0 ? 2 * LEASE_ID_FIRST : TAGGED_ID_FIRST + (tablet + 1) * TABLET_IDS;
+    return end - TABLET_IDS / 2;
+}
+
 uint32_t lease_id_tablet(uint64_t id)
 {
     uint64_t tablet = id >= TAGGED_ID_FIRST ? (id - TAGGED_ID_FIRST) / TABLET_IDS : 0;

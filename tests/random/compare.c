@@ -179,8 +179,11 @@ static bool has_future_row(const struct model *model, raft_index index)
     for (size_t i = 0; i < model->keys_count; i++) {
         const struct model_version *version =
             model_find(model, buf_bytes(model->keys[i].key), index);
-        if (version != NULL && version->header.revision > model_step(model, index)->revision)
+        if (version == NULL || !version->exists) continue;
+        if (TL_MAX(version->header.revision, version->header.create_revision) >
+            model_step(model, index)->revision) {
             return true;
+        }
     }
     return false;
 }

@@ -7,10 +7,12 @@
 
 #include "random.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "trilith/wire/formats.h"
 #include "trilith/wire/restore.h"
+#include "trilith/wire/waiters.h"
 
 /* A run ends when it has exceeded one of these limits. */
 #define RUN_ENTRIES_MAX 4000u
@@ -38,6 +40,8 @@ struct generator {
     uint32_t weights[COMMAND_RELEASE + 1];
     uint32_t records_max;
     uint64_t stamp_us;
+    struct buf *lock; /* the key of most commands of locks; NULL if the run has none */
+    bool has_shards;
     struct burst burst;
 
     /* The memory of the current command. */
@@ -75,8 +79,21 @@ static struct bytes any_key(struct generator *gen)
     return hold(gen, family_key(family, below(family->keys_count)));
 }
 
+/* Returns the run's lock, or the key of an entry in its queue. */
+static struct bytes key_near_lock(struct generator *gen)
+{
+    struct waiters names;
+    waiters_init(&names, buf_bytes(gen->lock), gen->has_shards);
+    uint64_t lease = gen->burst.lease;
+    if (lease == 0) lease = names.first_lease + gen->model->revision + 3 - any_size(16);
+    if (names.prefix_bytes == 0 || one_in(3)) return buf_bytes(gen->lock);
+    return hold(gen, buf_copy(waiters_key(&names, lease)));
+}
+
 static struct bytes next_key(struct generator *gen)
 {
+    if (gen->lock != NULL && gen->burst.op_type != COMMAND_GET && one_in(16))
+        return key_near_lock(gen);
     if (deviates(gen)) return any_key(gen);
     gen->burst.number += gen->burst.stride;
     return hold(gen, family_key(gen->burst.family, gen->burst.number));
@@ -421,6 +438,27 @@ static void fill_lease(struct generator *gen, struct command *command)
     }
 }
 
+/* Uses few locks and few holders, so that the commands meet. */
+static void fill_lock(struct generator *gen, struct command *command)
+{
+    static char holder[16];
+    command->is_timed = true;
+    command->key = deviates(gen) ? any_key(gen) : buf_bytes(gen->lock);
+    command->lock_flags = gen->has_shards ? LOCK_HAS_SHARDS : 0;
+    (void)snprintf(holder, sizeof holder, "holder=%u", (unsigned)below(8));
+
+    if (command->type == COMMAND_UNLOCK && one_in(2)) {
+        command->condition = CONDITION_REVISION;
+        command->condition_revision = current(gen, command->key).header.revision + deviates(gen);
+        return;
+    }
+    command->content_type = bytes_of(holder);
+    if (command->type == COMMAND_UNLOCK) return;
+    command->ttl_s = any_ttl(TTL_S_MAX);
+    command->value = hold(gen, value_create(FORM_BYTES, any_size(LOCK_VALUE_BYTES_MAX)));
+    if (!one_in(6)) command->lock_flags |= LOCK_MAY_WAIT;
+}
+
 /* ---- restores ---- */
 
 static bool add_item(struct buf *items, struct bytes env_key, struct bytes value)
@@ -542,6 +580,10 @@ static void fill_command(struct generator *gen, struct command *command)
     case COMMAND_REVOKE:
     case COMMAND_TICK:
         fill_lease(gen, command);
+        break;
+    case COMMAND_LOCK:
+    case COMMAND_UNLOCK:
+        fill_lock(gen, command);
         break;
     case COMMAND_COMPACT:
         command->is_extended = true;
@@ -671,7 +713,7 @@ static void send_burst(struct generator *gen, enum command_type type)
     if (gen->run->has_versions) versions_step(gen->run);
     choose_burst(gen);
     uint32_t count = any_size(8);
-    if (command_row(type)->class == CMD_CLASS_KEY)
+    if (command_row(type)->class == CMD_CLASS_KEY && !command_has_flag(type, CMD_READS_RANGE))
         count = one_in(3) ? gen->burst.family->keys_count : any_size(128);
 
     /* Rare floods reach the limits of intents, of commit records, and of the leases in a tick. */
@@ -698,6 +740,8 @@ static enum command_type choose_type(const struct generator *gen)
         return COMMAND_READ_ONLY;
     if (gen->model->intents_count > 0 && one_in(4)) return COMMAND_FINISH;
     if (gen->model->formats < FORMATS_NEWEST && one_in(16)) return COMMAND_MARK;
+    if (gen->lock != NULL && gen->model->formats >= FORMATS_WAITERS && !one_in(3))
+        return one_in(2) ? COMMAND_LOCK : COMMAND_UNLOCK;
     for (;;) {
         uint32_t type = below(TL_COUNT_OF(gen->weights));
         if (below(64) < gen->weights[type]) return (enum command_type)type;
@@ -737,6 +781,10 @@ void generate_mixture(struct run *run)
         gen.weights[COMMAND_TICK] = gen.weights[COMMAND_PREPARE] = 8;
     }
     gen.records_max = one_in(2) ? 0 : any_size(1000);
+    if (one_in(6)) {
+        gen.lock = family_key(&gen.families[0], 0);
+        gen.has_shards = one_in(2);
+    }
 
     /* A restore refuses a cluster with rules. Few keys give each key many versions. */
     if (run->has_versions) {
@@ -760,5 +808,6 @@ void generate_mixture(struct run *run)
         left_count -= run->model.steps_count > RUN_ENTRIES_MAX ||
                       run->model.events_count > RUN_EVENTS_MAX || used_bytes(&gen) > RUN_BYTES_MAX;
     }
+    buf_release(gen.lock);
     free(gen.held);
 }

@@ -285,7 +285,9 @@ static uint64_t find_written_max(struct replica *replica, struct kv_table *rows,
 
     uint64_t head_bytes = ROW_HEADER_BYTES + CONTENT_TYPE_BYTES_MAX + sizeof "-9223372036854775808";
     if (outlook.rules->count > 0) head_bytes += INDEX_BYTES_MAX;
-    return entry->count + kv_effect_bytes(&outlook, &command) + (traits.steps_max * head_bytes) +
+    bool is_lock = command.type == COMMAND_LOCK || command.type == COMMAND_UNLOCK;
+    uint64_t steps_count = is_lock ? 3 : traits.steps_max; /* the lock's key and two entries */
+    return entry->count + kv_effect_bytes(&outlook, &command) + (steps_count * head_bytes) +
            RULES_BYTES_MAX * (outlook.rules->count > 0);
 }
 

@@ -1,6 +1,6 @@
 model_sources = tests/sim/model.c tests/sim/model.h tests/sim/model_internal.h \
     tests/sim/model_records.c tests/sim/model_restore.c tests/sim/model_value.c \
-    tests/sim/model_read_only.c \
+    tests/sim/model_group.c tests/sim/model_waiters.c \
     tests/sim/model_versions.c tests/sim/past_check.c tests/sim/past_check.h \
     tests/sim/version_counters.h src/trilith/versions/past_select.c
 

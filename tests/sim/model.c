@@ -151,7 +151,7 @@ static uint64_t deadline_after(const struct model *model, uint64_t ttl_s)
 static bool lease_is_usable(const struct model *model, const struct command *command,
                             enum kv_status *out_status)
 {
-    const struct model_lease *lease = lease_find(model, command->lease, model->steps_count);
+    const struct model_lease *lease = lease_find(model, command->lease, model->steps_count + 1);
     if (lease == NULL || lease->deadline_us == 0) {
         *out_status = KV_NO_LEASE;
         return false;
@@ -655,22 +655,6 @@ static struct kv_result run_tick(struct model *model)
     return (struct kv_result){.status = KV_DELETED, .deleted_count = deletion.count};
 }
 
-static struct kv_result run_mark(struct model *model, const struct command *command)
-{
-    model->formats = TL_MAX(model->formats, command->format_version);
-    return (struct kv_result){.status = KV_CREATED};
-}
-
-static struct kv_result run_compact(struct model *model, const struct command *command)
-{
-    uint64_t revision = command->compact_revision;
-    bool is_repeated = model->compacted_revision != 0 && revision <= model->compacted_revision;
-    if (is_repeated || revision > model->revision)
-        return (struct kv_result){.status = KV_CONDITION_FAILED};
-    model->compacted_revision = revision;
-    return (struct kv_result){.status = KV_REPLACED};
-}
-
 /* ---- transactions ---- */
 
 /* Returns the key's version before log entry `index`, or NULL if the key was absent. */
@@ -1099,15 +1083,18 @@ struct kv_result model_run(struct model *model, const struct command *command, r
     case COMMAND_REVOKE:
         return command->lease == 0 ? run_renew_list(model, command, step)
                                    : run_renew_or_revoke(model, command);
+    case COMMAND_LOCK:
+    case COMMAND_UNLOCK:
+        return model_run_lock(model, command, step);
     case COMMAND_LOAD:
     case COMMAND_SEAL:
         return model_restore(model, command, step->time_us);
     case COMMAND_TICK:
         return run_tick(model);
     case COMMAND_MARK:
-        return run_mark(model, command);
+        return model_run_mark(model, command);
     case COMMAND_COMPACT:
-        return run_compact(model, command);
+        return model_run_compact(model, command);
     case COMMAND_READ_ONLY:
         return model_run_read_only(model, command);
     case COMMAND_PREPARE:

@@ -47,6 +47,7 @@ struct model_event {
     struct model_version row;
     struct model_version previous;
     bool is_expired;
+    const char *author;    /* the author of the version, if it is not that of the command */
     uint64_t bytes_before; /* the encoded size of all earlier events */
 };
 

@@ -36,6 +36,13 @@ void model_load_record(struct model *model, struct bytes env_key, struct bytes v
 struct kv_result model_restore(struct model *model, const struct command *command,
                                uint64_t time_us);
 
+/* Executes a COMMAND_LOCK or COMMAND_UNLOCK. */
+struct kv_result model_run_lock(struct model *model, const struct command *command,
+                                struct model_step *step);
+
+/* Executes a COMMAND_MARK or COMMAND_COMPACT. */
+struct kv_result model_run_mark(struct model *model, const struct command *command);
+struct kv_result model_run_compact(struct model *model, const struct command *command);
 /* Executes a COMMAND_READ_ONLY. */
 struct kv_result model_run_read_only(struct model *model, const struct command *command);
 /* Returns whether the group refuses the command as read-only, and then sets the result. */

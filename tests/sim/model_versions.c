@@ -667,6 +667,7 @@ void model_versions_end(struct model *model, const struct command *command,
         version.change = event->row.exists   ? VERSION_PUT
                          : event->is_expired ? VERSION_EXPIRE
                                              : VERSION_DELETE;
+        version.author = event->author != NULL ? bytes_of(event->author) : model->lasting.author;
         add_version(model, model_key_of(model, event->key), version);
     }
 

@@ -146,6 +146,7 @@ check_PROGRAMS += tests/unit/test_kv
 tests_unit_test_kv_SOURCES = tests/unit/kv/kv_fixture.c tests/unit/kv/test_kv_model.c \
     tests/unit/kv/test_kv_records.c tests/unit/kv/test_kv_state.c tests/unit/kv/test_kv_txn.c \
     tests/unit/kv/kv_fixture.h tests/unit/kv/test_kv_extended.c tests/unit/kv/test_kv_versions.c \
+    tests/unit/kv/test_kv_waiters.c \
     tests/unit/kv/test_kv_lease.c tests/unit/kv/test_kv_locks.c src/store/memtable/event_index.c \
     src/store/memtable/event_index.h src/store/memtable/range_counts.c \
     src/store/memtable/history.c \

@@ -123,6 +123,13 @@ struct kv_range_step {
     uint64_t end_hash; /* the hash_checksum() of the range's end */
 };
 
+/* Where the walk of a lock's queue may begin (kv_waiters.c). */
+struct kv_queue_head {
+    struct hash128 name; /* the hash of the queue's name */
+    uint64_t revision;   /* a lower bound on the revisions of the entries that commands created */
+};
+#define KV_QUEUE_HEADS_COUNT 64u
+
 struct kv_state {
     struct group_state group;
     /* The reason for the last TL_ERR_CORRUPT, as a static string. If NULL, see kv_table_fault(). */
@@ -146,6 +153,8 @@ struct kv_state {
     struct kv_versions versions;
     /* A lower bound on the queue positions of all idempotency records. It affects no result. */
     uint64_t oldest_record_position;
+    /* A cache, by the hash of the queue's name. It affects no result. */
+    struct kv_queue_head queue_heads[KV_QUEUE_HEADS_COUNT];
     /* The watch history, which gets an event for each changed row. Set and owned by the caller;
      * NULL if no events are kept. */
     struct history *history;

@@ -73,6 +73,7 @@ struct command {
         uint64_t checkpoint_id;    /* HOLD, RELEASE */
         uint64_t items_max;        /* SWEEP: at most SWEEP_ITEMS_MAX */
         uint64_t is_read_only;     /* READ_ONLY: 0 or 1 */
+        uint64_t lock_flags;       /* LOCK, UNLOCK: bits of enum lock_flag (waiters.h) */
         uint64_t raw_operand;      /* any of these, for code that only encodes or compares it */
     };
     uint64_t origin;          /* raft_id of the node that received the request */
@@ -230,13 +231,16 @@ struct kv_result {
     /* The key's revision after the write; for KV_CONDITION_FAILED its current revision; for KV_TXN
      * the group's revision. */
     uint64_t revision;
-    uint64_t version;
+    union {
+        uint64_t version;
+        uint64_t place; /* a LOCK with KV_CONDITION_FAILED: enum waiter_place */
+    };
     /* One number, which depends on the command and on the status. */
     union {
         int64_t new_value;         /* INCR */
         uint64_t new_length;       /* APPEND, LIST_APPEND: the length of the value in bytes */
         uint64_t original_time_us; /* a retried PUT or DELETE: the entry time of the original */
-        uint64_t lease_id;         /* GRANT */
+        uint64_t lease_id;         /* GRANT; a LOCK that waits: the entry ahead, or 0 */
         uint64_t ttl_s;            /* RENEW of one lease */
         uint64_t deleted_count;    /* the keys, commit records (FORGET) or values (PURGE) */
         uint64_t rule_conflict;    /* a refused RULE: enum rule_conflict */

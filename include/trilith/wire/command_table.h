@@ -147,7 +147,16 @@ enum command_flag {
                                                                                                    \
     /* Sets the group's read_only to is_read_only, and its message to `value`. */                  \
     X(COMMAND_READ_ONLY, 28, "read_only", CMD_CLASS_GROUP, 10,                                     \
-      CMD_HAS_VALUE | CMD_PASSES_FULL | CMD_PASSES_HOLD | CMD_STATE_ONLY)
+      CMD_HAS_VALUE | CMD_PASSES_FULL | CMD_PASSES_HOLD | CMD_STATE_ONLY)                          \
+                                                                                                   \
+    /* Takes the lock `key` for the holder that content_type names, or else lets the holder wait   \
+     * (waiters.h). If the holder has the lock or a place already, the command renews that. */     \
+    X(COMMAND_LOCK, 29, "lock", CMD_CLASS_KEY, 10, CMD_HAS_VALUE | CMD_READS_RANGE)                \
+                                                                                                   \
+    /* Releases the lock with condition_revision, or ends the lock or the place of the holder that \
+     * content_type names. A lock that is then free goes to the first waiter. */                   \
+    X(COMMAND_UNLOCK, 30, "unlock", CMD_CLASS_KEY, 10,                                             \
+      CMD_KEYED | CMD_READS_RANGE | CMD_PASSES_FULL)
 /* clang-format on */
 
 enum command_type {

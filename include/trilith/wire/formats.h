@@ -28,6 +28,7 @@
 #define FORMATS_LOG_AGES 10u   /* the first version that forgets a deleted key by log time too */
 #define FORMATS_TOKEN_USES 10u /* the first version with the inquiry for the uses of tokens */
 #define FORMATS_READ_ONLY 10u  /* the first version in which a group can be read-only */
+#define FORMATS_WAITERS 10u    /* the first version with COMMAND_LOCK and COMMAND_UNLOCK */
 #define FORMATS_LARGE_DELETIONS 10u /* the first version with DELETION_LARGE */
 
 /* The version that a peer must know, because an upgrade must not skip a version. */

@@ -62,6 +62,9 @@ struct bytes expiry_key_make(struct expiry expiry, struct bytes key,
 /* Returns the id at which a grant begins to search for an unused id. `tablet` is that of the
  * lease's tag, or 0 without a tag. */
 uint64_t lease_id_make(uint32_t tablet, uint64_t hash);
+/* Returns the first of the ids that COMMAND_LOCK gives to the leases of waiters. They lie above all
+ * ids that a grant generates for `tablet`, which is 0 without shards. */
+uint64_t lease_id_of_waiters(uint32_t tablet);
 /* Returns the tablet that any id names, or 0 if it is not the id of a lease with a tag. */
 uint32_t lease_id_tablet(uint64_t id);
 

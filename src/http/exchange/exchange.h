@@ -293,6 +293,7 @@ struct http_server {
     uint32_t exchanges_writing_count;
     h2o_linklist_t starved;       /* streams that wait for memory, longest wait first */
     h2o_linklist_t lists;         /* large Ranges that are being sent (etcd/list.c) */
+    h2o_linklist_t lock_waiters;  /* requests that wait for a lock (kv/lock.c) */
     uint32_t lists_waiting_count; /* large Ranges that wait for memory (etcd/list.c) */
     uint32_t encoding_count;      /* snapshots whose job is on libuv's threads (etcd/snapshot.c) */
     struct view_reader *readers[NODE_GROUPS_MAX]; /* by group; created by the first read */

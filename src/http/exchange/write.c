@@ -153,9 +153,9 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
     command->records_max = server->options.idempotency_records;
 
     /* The node may resend a write only if that is harmless: an idempotency key makes a duplicate
-     * recognizable, and a second renewal only extends the lease. */
-    start_write(exchange, command, options->has_idempotency_key || command->type == COMMAND_RENEW,
-                on_written);
+     * recognizable, and a second copy of these two commands only extends a deadline. */
+    bool is_repeatable = command->type == COMMAND_RENEW || command->type == COMMAND_LOCK;
+    start_write(exchange, command, options->has_idempotency_key || is_repeatable, on_written);
 }
 
 static void on_checkpoint_done(struct node_write *write, enum tl_err err,

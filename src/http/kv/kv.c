@@ -14,7 +14,7 @@ static void add_outcome(struct text *text, const struct exchange *exchange,
 {
     item_add_key(text, exchange->key);
     json_write_u64(text, "revision", result->revision);
-    if (result->status == KV_DELETED) {
+    if (exchange->command_type == COMMAND_DELETE) {
         json_write_bool(text, "deleted", true);
         return;
     }
@@ -132,7 +132,17 @@ static void write_keeping(struct exchange *exchange, const struct command *put)
 
 /* ---- parsing requests ---- */
 
-enum { PARAM_KEY, PARAM_CONSISTENCY, PARAM_TTL, PARAM_LEASE, PARAM_OP, PARAM_BY, PARAMS_COUNT };
+enum {
+    PARAM_KEY,
+    PARAM_CONSISTENCY,
+    PARAM_TTL,
+    PARAM_LEASE,
+    PARAM_OP,
+    PARAM_BY,
+    PARAM_HOLDER,
+    PARAM_WAIT,
+    PARAMS_COUNT
+};
 #define PARAM_KEEP_EXPIRY PARAM_OP /* a PUT has this parameter in place of op */
 
 struct params {
@@ -147,7 +157,9 @@ static bool parse_request(struct exchange *exchange, struct params *params, stru
                                {.name = "ttl"},
                                {.name = "lease"},
                                {.name = exchange->method == METHOD_PUT ? "keep_expiry" : "op"},
-                               {.name = "by"}}};
+                               {.name = "by"},
+                               {.name = "holder"},
+                               {.name = "wait"}}};
 
     /* Each method accepts only the first few of these parameters; the others are unknown to it. */
     size_t params_count = PARAM_CONSISTENCY + 1;
@@ -232,6 +244,15 @@ static enum refusal parse_op(const struct exchange *exchange, const struct param
 {
     struct bytes op = params->all[PARAM_OP].value;
     const struct query_param *by = &params->all[PARAM_BY];
+    bool is_lock = text_is(op, "lock");
+    if (is_lock || text_is(op, "unlock")) {
+        command->type = is_lock ? COMMAND_LOCK : COMMAND_UNLOCK;
+        if (by->is_present) return REFUSAL_OP;
+        return !is_lock && params->all[PARAM_WAIT].is_present ? REFUSAL_UNLOCK : REFUSAL_NONE;
+    }
+    if (params->all[PARAM_HOLDER].is_present || params->all[PARAM_WAIT].is_present)
+        return REFUSAL_LOCK;
+
     if (text_is(op, "incr")) {
         command->type = COMMAND_INCR;
         command->increment = 1;
@@ -256,6 +277,10 @@ static void serve_post(struct exchange *exchange)
     enum refusal refusal = parse_op(exchange, &params, &command);
     if (refusal != REFUSAL_NONE) {
         respond_refusal(exchange, refusal);
+    } else if (command.type == COMMAND_LOCK) {
+        lock_serve(exchange, command, &params.all[PARAM_HOLDER], &params.all[PARAM_WAIT]);
+    } else if (command.type == COMMAND_UNLOCK) {
+        unlock_serve(exchange, command, &params.all[PARAM_HOLDER], on_written);
     } else if (!command_has_flag(command.type, CMD_HAS_VALUE) || set_value(exchange, &command)) {
         exchange_write(exchange, &command, on_written);
     }

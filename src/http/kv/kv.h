@@ -1,7 +1,7 @@
 /* kv.h - the key/value API under /v1.
  *
- * Role:       Serves keys, scans, transactions, watches, checkpoints, leases, versions and hosts.
- *             Each handler responds now or later.
+ * Role:       Serves keys, locks, scans, transactions, watches, checkpoints, leases, versions and
+ *             hosts. Each handler responds now or later.
  * Thread:     the loop thread.
  */
 
@@ -24,6 +24,14 @@ void lease_serve(struct exchange *exchange);
 void version_rules_serve(struct exchange *exchange);
 void versions_serve(struct exchange *exchange);
 void versions_key_serve(struct exchange *exchange);
+
+/* These functions serve op=lock and op=unlock. `command` has the type and the request's expiry. */
+void lock_serve(struct exchange *exchange, struct command command, const struct query_param *holder,
+                const struct query_param *wait);
+void unlock_serve(struct exchange *exchange, struct command command,
+                  const struct query_param *holder, exchange_on_written on_unlocked);
+/* Ends the requests that wait for a lock, whose clients keep their places. */
+void lock_waiters_stop(struct http_server *server);
 
 /* Responds to a GET of a value. */
 void kv_respond_row(struct exchange *exchange, const struct row_view *row);

@@ -139,9 +139,20 @@ struct failure {
     X(REFUSAL_QUERY, 400, "bad_request",                                                           \
       "the query must have at most 100 parameters, each with a name")                              \
     X(REFUSAL_OP_MISSING, 400, "bad_request",                                                      \
-      "use PUT to store a value (curl -X PUT); POST needs op=append, op=incr or op=touch")         \
+      "use PUT to store a value (curl -X PUT); POST needs op=append, incr, touch, lock or unlock") \
     X(REFUSAL_OP, 400, "bad_request",                                                              \
-      "op must be append, incr or touch; by must be an integer, and requires op=incr")             \
+      "op must be append, incr, touch, lock or unlock; by must be an integer, and requires "       \
+      "op=incr")                                                                                   \
+    X(REFUSAL_LOCK, 400, "bad_request",                                                            \
+      "a lock is taken with op=lock, ttl, holder and optionally wait, and without a condition")    \
+    X(REFUSAL_UNLOCK, 400, "bad_request",                                                          \
+      "op=unlock needs either holder or If-Match with a revision, and takes no other argument")    \
+    X(REFUSAL_HOLDER, 400, "bad_request",                                                          \
+      "holder must be a random id, such as a UUID, of 16 to 64 letters, digits, - and _")          \
+    X(REFUSAL_LOCK_VALUE, 413, "value_too_large", "the value of op=lock is larger than 4 KiB")     \
+    X(REFUSAL_LOCK_HELD, 409, "lock_held",                                                         \
+      "another client holds the lock or is ahead; after a wait, repeat the request to keep your "  \
+      "place, or leave the queue with op=unlock")                                                  \
     X(REFUSAL_TTL, 400, "bad_request", "ttl must be a number of seconds from 1 to 1000000000")     \
     X(REFUSAL_LEASE_ID, 400, "bad_request",                                                        \
       "a lease must be the number that POST /v1/leases has returned")                              \

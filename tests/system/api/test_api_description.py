@@ -335,6 +335,8 @@ def operations(cluster, secured, isolated):
             ask(414, f"/v1/kv/{long_key}?op=incr"),
             ask(415, "/v1/kv/more?op=append", "", Content_Type="none"),
             ask(200, "/v1/kv/list?op=touch&ttl=1000"),
+            ask(201, "/v1/kv/lock?op=lock&ttl=1000&holder=0123456789abcdef&wait=1"),
+            ask(200, "/v1/kv/lock?op=unlock&holder=0123456789abcdef"),
             ask(200, f"/v1/kv/%FF4?op=touch&lease={lease}"),
             *timed("/v1/kv/more?op=touch&"),
             *failing("/v1/kv/number?op=incr"),

@@ -41,7 +41,10 @@ pytestmark = [pytest.mark.needs("history"), pytest.mark.slow]
 
 NEW_FORMAT = OLD_FORMAT + 1
 # The requests that need NEW_FORMAT, as (method, path, body). They must be safe to repeat.
-NEW_REQUESTS = [("POST", "/v1/cluster/read-only", '{"read_only":false}')]
+NEW_REQUESTS = [
+    ("POST", "/v1/cluster/read-only", '{"read_only":false}'),
+    ("POST", "/v1/kv/new-lock?op=lock&ttl=600&holder=0123456789abcdef", ""),
+]
 # A cluster of the previous version may still use the format of this commit.
 FORMAT_8_REVISION = "8df92db6"
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}

@@ -160,6 +160,11 @@ def write_data(cluster, kind, name):
     lease = cluster.trilith("lease", "grant", "--ttl", str(TTL_S), "--tag", name)
     cluster.trilith("put", f"{name}/{{{name}}}", "leased", "--lease", lease)
     cluster.trilith("lease", "renew", lease)
+    lock = f"/v1/kv/{name}/lock?holder=holder-of-a-lock-"
+    expect(node.request("POST", f"{lock}1&op=lock&ttl={TTL_S}"), 201)
+    expect(node.request("POST", f"{lock}2&op=lock&ttl={TTL_S}&wait=1ms"), 409)
+    expect(node.request("POST", f"{lock}1&op=unlock"), 200)
+    expect(node.request("POST", f"{lock}2&op=lock&ttl={TTL_S}"), 200)
     for length, query in (
         (481, ""),
         (1000, f"?ttl={TTL_S}"),

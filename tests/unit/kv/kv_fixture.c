@@ -9,7 +9,7 @@
 #include "trilith/store/view.h"
 #include "trilith/wire/formats.h"
 
-#define ITEMS_MAX 4096u
+#define ITEMS_MAX 8192u
 #define BORROWS_MAX 4096u
 #define CHANGES_MAX 4096u /* the maximum number of keys that one log entry may change */
 #define POISON 0xdd

@@ -1,6 +1,23 @@
-/* model_read_only.c - a read-only group in the reference model. */
+/* model_group.c - the settings of a whole group in the reference model: its format, its compacted
+ * revision, and whether it is read-only. */
 
 #include "model_internal.h"
+
+struct kv_result model_run_mark(struct model *model, const struct command *command)
+{
+    model->formats = TL_MAX(model->formats, command->format_version);
+    return (struct kv_result){.status = KV_CREATED};
+}
+
+struct kv_result model_run_compact(struct model *model, const struct command *command)
+{
+    uint64_t revision = command->compact_revision;
+    bool is_repeated = model->compacted_revision != 0 && revision <= model->compacted_revision;
+    if (is_repeated || revision > model->revision)
+        return (struct kv_result){.status = KV_CONDITION_FAILED};
+    model->compacted_revision = revision;
+    return (struct kv_result){.status = KV_REPLACED};
+}
 
 struct kv_result model_run_read_only(struct model *model, const struct command *command)
 {
@@ -33,6 +50,7 @@ static bool is_change(const struct model *model, const struct command *command)
     case COMMAND_DELETE_RANGE:
     case COMMAND_GRANT:
     case COMMAND_LOAD:
+    case COMMAND_UNLOCK:
         return true;
     case COMMAND_TOUCH: {
         const struct model_version *row = model_find(model, command->key, model->steps_count);
