@@ -616,7 +616,7 @@ uint64_t trilith_lock_clock_ms(void);
  * Waiters are served in the order of their arrival. Each has a key with the prefix
  * KEY~waiter~ while it waits. A stopped call takes up to three more seconds to remove that key.
  * After TRILITH_UNAVAILABLE or TRILITH_UNKNOWN, the caller keeps its place if it calls again at
- * once with the same client. */
+ * once with the same struct. */
 enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,
                                          bool waits, struct trilith_response *out_response);
 /* Acquires the lock like trilith_lock_acquire(), and stores a value in its key, such as the address

@@ -94,20 +94,35 @@ enum trilith_status client_request_routed(struct trilith_client *client, uint32_
     return submit(client, &request, headers, out_response);
 }
 
-enum trilith_status client_renew(struct trilith_client *client, const char *path,
-                                 const struct trilith_header *headers, uint32_t ttl_s,
-                                 struct trilith_response *out_response)
+/* Sends a POST that may be executed any number of times. */
+static enum trilith_status submit_renewal(struct trilith_client *client, struct request request,
+                                          const struct trilith_header *headers, uint32_t ttl_s,
+                                          struct trilith_response *out_response)
 {
-    struct request request = {.method = "POST",
-                              .path = path,
-                              .body = "",
-                              .is_write = true,
-                              .is_renewal = true,
-                              .idle_s_min = CLIENT_IDLE_S_MIN};
+    request.method = "POST";
+    request.is_write = request.is_renewal = true;
+    request.idle_s_min = CLIENT_IDLE_S_MIN;
     client_limit_attempts(client, ttl_s);
     enum trilith_status status = submit(client, &request, headers, out_response);
     client_limit_attempts(client, 0);
     return status;
+}
+
+enum trilith_status client_renew(struct trilith_client *client, const char *path,
+                                 const struct trilith_header *headers, uint32_t ttl_s,
+                                 struct trilith_response *out_response)
+{
+    const struct request request = {.path = path, .body = ""};
+    return submit_renewal(client, request, headers, ttl_s, out_response);
+}
+
+enum trilith_status client_wait(struct trilith_client *client, const char *path, const void *body,
+                                size_t body_bytes, uint32_t ttl_s, uint64_t wait_ms,
+                                struct trilith_response *out_response)
+{
+    const struct request request = {
+        .path = path, .body = body, .body_bytes = body_bytes, .wait_ms = wait_ms};
+    return submit_renewal(client, request, NULL, ttl_s, out_response);
 }
 
 enum trilith_status trilith_request_once(struct trilith_client *client, const char *method,

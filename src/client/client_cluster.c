@@ -62,8 +62,6 @@ static void adopt(struct trilith_client *client)
     memcpy(id, client->cluster.other, sizeof id);
     client_cluster_expect(client, id);
     client->session.sequence = 0;
-    client->queue.shards = CLIENT_SHARDS_UNKNOWN;
-    client->queue.lease = 0;
     client->scans.needs_checkpoints = false;
     client_routes_clear(&client->routes);
 }

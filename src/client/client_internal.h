@@ -48,6 +48,11 @@ enum trilith_status client_renew(struct trilith_client *client, const char *path
                                  const struct trilith_header *headers, uint32_t ttl_s,
                                  struct trilith_response *out_response);
 
+/* Sends a POST like client_renew(), with a body. A node may hold it for wait_ms. */
+enum trilith_status client_wait(struct trilith_client *client, const char *path, const void *body,
+                                size_t body_bytes, uint32_t ttl_s, uint64_t wait_ms,
+                                struct trilith_response *out_response);
+
 /* Initializes the response, sets its message, and returns `status`. */
 enum trilith_status client_fail(struct trilith_response *out_response, enum trilith_status status,
                                 const char *message);
@@ -101,60 +106,6 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
 enum trilith_status client_watch(struct trilith_client *client,
                                  const struct trilith_watch_options *options, uint32_t idle_ms,
                                  struct trilith_response *out_response);
-
-/* ---- client_lock.c ---- */
-
-/* Generates a unique value for a lock or a waiter's entry, which names the host and the process.
- * Returns false if the kernel provides no random bytes. */
-bool client_lock_make_value(char *out_value, size_t value_bytes);
-
-/* ---- client_queue.c ---- */
-
-#define CLIENT_KV_KEY_BYTES_MAX 4096u
-
-struct client_kv_key {
-    char data[CLIENT_KV_KEY_BYTES_MAX + 1];
-    size_t bytes;
-};
-
-enum client_shards { CLIENT_SHARDS_UNKNOWN, CLIENT_SHARDS_ABSENT, CLIENT_SHARDS_PRESENT };
-
-/* The client's state in the queue of the lock that it has last waited for or released. It outlives
- * a call, so that a waiter keeps its place during an outage. All zeros is the initial state. */
-struct client_queue {
-    enum client_shards shards;   /* whether the cluster has shards */
-    struct client_kv_key prefix; /* the prefix of the entries, which begins with the lock's key */
-    uint64_t lease;              /* the lease of the client's entry; 0 if it is not waiting */
-    uint64_t revision;           /* the revision of that entry; 0 until it has been written */
-    /* Times on trilith_lock_clock_ms(). */
-    uint64_t renewal_ms;      /* the time of the lease's next renewal */
-    uint64_t handover_end_ms; /* the end of the period after a release in which the client yields */
-};
-
-struct client_queue *client_queue_of(struct trilith_client *client);
-/* Returns the prefix of the entries in a lock's queue, which is empty if the key allows no queue.
- * With shards, the prefix has a tag in the tablet of the key. */
-struct client_kv_key client_queue_prefix(const void *key, size_t key_bytes, bool has_shards);
-/* Returns false if the lock's key is known to allow no queue in this cluster. */
-bool client_queue_is_usable(struct trilith_client *client, const struct trilith_lock *lock);
-void client_queue_record_release(struct trilith_client *client, const struct trilith_lock *lock);
-/* Returns whether the client has to wait for its turn even if the lock is free: it still has an
- * entry, or it has just released the lock and others are waiting. Only the latter needs a read. */
-bool client_queue_must_yield(struct trilith_client *client, const struct trilith_lock *lock);
-/* Joins the queue of a lock for which client_queue_is_usable() holds, or renews the client's entry
- * if that is due. Returns TRILITH_NOT_FOUND if the entry is lost; the next call joins again. */
-enum trilith_status client_queue_stay(struct trilith_client *client,
-                                      const struct trilith_lock *lock,
-                                      struct trilith_response *out_response);
-/* Finds the entry before the one that client_queue_stay() has written. The key is empty if the
- * client is the first waiter. Returns TRILITH_NOT_FOUND if the client's entry is lost. */
-enum trilith_status client_queue_find_predecessor(struct trilith_client *client,
-                                                  const struct trilith_lock *lock,
-                                                  struct client_kv_key *out_key,
-                                                  struct trilith_response *out_response);
-/* Removes the client's entry, if it has one, even if the client is stopped. If that fails or takes
- * too long, the entry is left to expire. */
-void client_queue_leave(struct trilith_client *client, const struct trilith_lock *lock);
 
 /* ---- sessions ---- */
 
@@ -262,8 +213,6 @@ struct client_routes {
     uint64_t refresh_ms; /* the earliest time to request `replicas` again; 0 before the first */
 };
 
-/* Returns the tag within the key and sets *out_bytes, or returns NULL if the key has no tag. */
-const char *client_tag_of_key(const void *key, size_t key_bytes, size_t *out_bytes);
 /* Returns a tablet number, 1 to 24. */
 uint32_t client_tablet_of_key(const void *key, size_t key_bytes);
 void client_routes_clear(struct client_routes *routes);

@@ -1,25 +1,21 @@
-/* client_lock.c - distributed locks. A lock is a key with a TTL, created by a PUT that fails if the
- * key exists. The revision of that write is the lock's fencing token.
+/* client_lock.c - distributed locks. A lock is a key with a TTL, whose revision is the fencing
+ * token. A caller that waits asks the node for it with op=lock. Any other creates it with a PUT
+ * that fails if the key exists.
  *
- * Two things can go wrong with the response to that PUT:
+ * Two things can go wrong with the response to either request:
  *
  * - It arrives late, or is the stored response to an earlier attempt, so the lock may have expired.
- *   The client therefore measures the lock's age from when it first sent the PUT. If more than a
- *   third of the TTL has passed, it renews the lock before it reports success.
- * - It is lost, so the caller's next PUT fails on the caller's own key. The key's value is unique,
- *   so the client recognizes the key as its own and adopts it instead of waiting for it to expire.
+ *   The client therefore measures the lock's age from when it first sent the request. If more than
+ *   a third of the TTL has passed, it renews the lock before it reports success.
+ * - It is lost, so the caller's next request finds the caller's own key. The key's content type has
+ *   a unique id, so the client adopts the key instead of waiting for it to expire.
  *
- * Each acquisition uses a new value. Otherwise the client could adopt the key of its previous
- * acquisition, which a delayed release request might then delete. The value is chosen just before
- * the PUT, and is kept only while the outcome is unknown, so that copies of a waiting process
- * cannot adopt each other's key. If the caller has a value of its own, which two clients may share,
- * the unique part is stored in the content type instead.
- *
- * Waiters form a queue (client_queue.c) where that is possible. Only the first waiter watches the
- * lock's key and sends the PUT. A waiter without a queue behaves like a first waiter.
+ * Each acquisition uses a new id. Otherwise the client could adopt the key of its previous
+ * acquisition, which a delayed release request might then delete. Copies of a waiting process share
+ * their id. A lock that the request for it has not created is therefore written again with a new
+ * id, which only one copy can do.
  */
 
-#include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -31,6 +27,8 @@
 #include "trilith/base/clock.h"
 
 #define LATE_RENEWALS_MAX 8u /* number of slow renewals after which acquiring a lock fails */
+constexpr uint64_t WAIT_MS_MAX = 20'000; /* a third of the longest TTL of a place in the queue */
+constexpr uint64_t LEAVE_MS_MAX = 2000;  /* the time for leaving a place, which otherwise expires */
 
 uint64_t trilith_lock_clock_ms(void)
 {
@@ -56,14 +54,45 @@ static enum trilith_status send_renewal(struct trilith_client *client,
     return status;
 }
 
+/* Returns whether the response refuses op=lock or op=unlock as such. A node of the previous release
+ * does so, as does a cluster whose upgrade is not finished. A large value does not fit either. */
+static bool has_no_queue(const struct trilith_response *response)
+{
+    return strcmp(response->code, "bad_request") == 0 ||
+           strcmp(response->code, "not_enabled") == 0 ||
+           strcmp(response->code, "value_too_large") == 0;
+}
+
+/* Sends a query with op=unlock. `etag` is the condition, or NULL. */
+static enum trilith_status send_unlock(struct trilith_client *client,
+                                       const struct trilith_lock *lock, const char *query,
+                                       const char *etag, struct trilith_response *out_response)
+{
+    char *path = client_kv_path(lock->key, lock->key_bytes, query);
+    if (path == NULL) return client_fail(out_response, TRILITH_ERROR, "out of memory");
+    const struct trilith_header headers[] = {{etag != NULL ? "If-Match" : NULL, etag},
+                                             {NULL, NULL}};
+    client_limit_attempts(client, lock->ttl_s);
+    enum trilith_status status =
+        trilith_request(client, "POST", path, "", 0, headers, true, out_response);
+    client_limit_attempts(client, 0);
+    free(path);
+    return status;
+}
+
 static enum trilith_status send_release(struct trilith_client *client,
                                         const struct trilith_lock *lock,
                                         struct trilith_response *out_response)
 {
+    char etag[32];
+    (void)snprintf(etag, sizeof etag, "\"%llu\"", (unsigned long long)lock->fence);
+    enum trilith_status status = send_unlock(client, lock, "?op=unlock", etag, out_response);
+    if (!has_no_queue(out_response)) return status;
+
+    trilith_response_clear(out_response);
     const struct trilith_write_options options = {.if_match = lock->fence};
     client_limit_attempts(client, lock->ttl_s);
-    enum trilith_status status =
-        trilith_delete(client, lock->key, lock->key_bytes, &options, out_response);
+    status = trilith_delete(client, lock->key, lock->key_bytes, &options, out_response);
     client_limit_attempts(client, 0);
     return status;
 }
@@ -107,38 +136,41 @@ enum trilith_status trilith_lock_release(struct trilith_client *client, struct t
                                          struct trilith_response *out_response)
 {
     enum trilith_status status = change(client, lock, true, out_response);
-    if (status == TRILITH_OK) client_queue_record_release(client, lock);
     lock->fence = 0;
     return status;
 }
 
 /* ---- one attempt ---- */
 
-bool client_lock_make_value(char *out_value, size_t value_bytes)
+/* Gives the lock a new value, which names the host and the process, and ends with a unique id. */
+static bool choose_value(struct trilith_lock *lock)
 {
     uint64_t words[2];
     char host[65] = "";
     if (getrandom(words, sizeof words, 0) != (ssize_t)sizeof words) return false;
     (void)gethostname(host, sizeof host - 1); /* on failure the host name stays empty */
-    (void)snprintf(out_value, value_bytes, "%s %d %016llx%016llx", host, (int)getpid(),
+    (void)snprintf(lock->value, sizeof lock->value, "%s %d %016llx%016llx", host, (int)getpid(),
                    (unsigned long long)words[0], (unsigned long long)words[1]);
     return true;
+}
+
+static const char *holder_of(const struct trilith_lock *lock)
+{
+    return strrchr(lock->value, ' ') + 1;
 }
 
 /* What an attempt stores in the lock's key. */
 struct claim {
     struct bytes value;
     char content_type[64];
-    bool has_unique_value;
 };
 
 /* `value` has no data unless the caller has chosen it. */
 static struct claim claim_of(const struct trilith_lock *lock, struct bytes value)
 {
-    if (value.data == NULL) return (struct claim){bytes_of(lock->value), "text/plain", true};
-    struct claim claim = {.value = value};
+    struct claim claim = {.value = value.data != NULL ? value : bytes_of(lock->value)};
     (void)snprintf(claim.content_type, sizeof claim.content_type, "text/plain; holder=%.32s",
-                   strrchr(lock->value, ' ') + 1);
+                   holder_of(lock));
     return claim;
 }
 
@@ -155,9 +187,7 @@ static enum trilith_status recognize(struct trilith_client *client, struct trili
         *response = found;
         return TRILITH_UNKNOWN;
     }
-    bool is_own = status == TRILITH_OK &&
-                  bytes_equal(bytes_make(found.body, found.body_bytes), claim->value) &&
-                  (claim->has_unique_value || strcmp(found.content_type, claim->content_type) == 0);
+    bool is_own = status == TRILITH_OK && strcmp(found.content_type, claim->content_type) == 0;
     lock->fence = is_own ? found.revision : 0;
     trilith_response_clear(&found);
     if (!is_own) return TRILITH_CONDITION_FAILED;
@@ -170,35 +200,17 @@ static bool is_fresh(const struct trilith_lock *lock)
     return trilith_lock_clock_ms() - lock->renewed_ms <= (uint64_t)lock->ttl_s * 1000u / 3;
 }
 
-static enum trilith_status try_once(struct trilith_client *client, struct trilith_lock *lock,
-                                    struct bytes value, struct trilith_response *out_response)
+/* Completes an attempt that has ended with `status`, and renews a lock that was granted late.
+ * may_exist is true if an earlier attempt may have created the key. */
+static enum trilith_status end_attempt(struct trilith_client *client, struct trilith_lock *lock,
+                                       enum trilith_status status, bool may_exist,
+                                       struct trilith_response *response)
 {
-    bool may_exist = lock->value[0] != '\0';
-    if (!may_exist && !client_lock_make_value(lock->value, sizeof lock->value)) {
-        return client_fail(out_response, TRILITH_ERROR, "cannot get random bytes");
-    }
-
-    const struct claim claim = claim_of(lock, value);
-    const struct trilith_write_options options = {
-        .content_type = claim.content_type, .if_absent = true, .ttl_s = lock->ttl_s};
-    lock->renewed_ms = trilith_lock_clock_ms();
-    client_limit_attempts(client, lock->ttl_s);
-    enum trilith_status status = trilith_put(client, lock->key, lock->key_bytes, claim.value.data,
-                                             claim.value.count, &options, out_response);
-    client_limit_attempts(client, 0);
-    lock->fence = status == TRILITH_OK ? out_response->revision : 0;
-    memcpy(lock->cluster, out_response->cluster, sizeof lock->cluster);
-    if (status == TRILITH_CONDITION_FAILED && may_exist) {
-        status = recognize(client, lock, &claim, out_response);
-    }
-
-    /* Leaving takes time, so it precedes the check of the lock's age. */
-    if (status == TRILITH_OK) client_queue_leave(client, lock);
     for (uint32_t i = 0; status == TRILITH_OK && !is_fresh(lock); i++) {
-        trilith_response_clear(out_response);
+        trilith_response_clear(response);
         status = i < LATE_RENEWALS_MAX
-                     ? trilith_lock_renew(client, lock, out_response)
-                     : client_fail(out_response, TRILITH_UNKNOWN,
+                     ? trilith_lock_renew(client, lock, response)
+                     : client_fail(response, TRILITH_UNKNOWN,
                                    "the responses take longer than a third of the TTL");
     }
 
@@ -212,110 +224,43 @@ static enum trilith_status try_once(struct trilith_client *client, struct trilit
     return was_written && status == TRILITH_UNAVAILABLE ? TRILITH_UNKNOWN : status;
 }
 
-/* ---- waiting ---- */
+/* Writes the lock's key if it has this revision, or is absent for TRILITH_REVISION_ABSENT. */
+static enum trilith_status put_claim(struct trilith_client *client, struct trilith_lock *lock,
+                                     struct bytes value, uint64_t revision,
+                                     struct trilith_response *out_response)
+{
+    bool may_exist = lock->value[0] != '\0';
+    if (!may_exist && !choose_value(lock))
+        return client_fail(out_response, TRILITH_ERROR, "cannot get random bytes");
 
-/* The reason why a watch has ended. */
-enum wake {
-    WAKE_UNSURE,  /* the watch is new or has failed, so a deletion may have been missed */
-    WAKE_DELETED, /* the watched key has been deleted */
-    WAKE_TIMER,   /* the key has not been deleted, but a renewal is due or the client is stopped */
-};
+    const struct claim claim = claim_of(lock, value);
+    const struct trilith_write_options options = {
+        .content_type = claim.content_type, .if_match = revision, .ttl_s = lock->ttl_s};
+    lock->renewed_ms = trilith_lock_clock_ms();
+    client_limit_attempts(client, lock->ttl_s);
+    enum trilith_status status = trilith_put(client, lock->key, lock->key_bytes, claim.value.data,
+                                             claim.value.count, &options, out_response);
+    client_limit_attempts(client, 0);
+    lock->fence = status == TRILITH_OK ? out_response->revision : 0;
+    memcpy(lock->cluster, out_response->cluster, sizeof lock->cluster);
+    if (status == TRILITH_CONDITION_FAILED && may_exist) {
+        status = recognize(client, lock, &claim, out_response);
+    }
+    return end_attempt(client, lock, status, may_exist, out_response);
+}
+
+/* ---- waiting ---- */
 
 struct waiter {
     struct trilith_client *client;
     struct trilith_lock *lock;
-    struct bytes value;  /* the caller's value, or no data */
-    const char *cluster; /* the cluster in which the wait has begun */
-    bool is_queued;      /* false if the waiter has no order */
-    /* The entry that the waiter watches; empty if it watches the lock's key. */
-    struct client_kv_key predecessor;
-    /* The position at which the next watch resumes, or "". A lock and its entries are in one
-     * group, so a position is valid for all of them. */
+    struct bytes value;   /* the caller's value, or no data */
+    bool has_seen_holder; /* true once a response has shown that the lock is taken */
+    /* The position of the watch of a waiter without a queue, or "". */
     char position[TRILITH_POSITION_BYTES];
-    enum wake wake;
-    struct client_stop stop; /* the caller's stop function, during a watch */
-    uint64_t watch_end_ms;
 };
 
-static bool has_deletion(const struct trilith_watch_line *line)
-{
-    json_t *root = json_loadb(line->json, line->json_bytes, JSON_ALLOW_NUL, NULL);
-    const json_t *events = json_object_get(root, "events");
-    /* Treat unparsable JSON as a deletion; an extra try is harmless. */
-    bool is_found = root == NULL;
-    for (size_t i = 0; i < json_array_size(events); i++) {
-        const char *op = json_string_value(json_object_get(json_array_get(events, i), "op"));
-        is_found |= op != NULL && strcmp(op, "delete") == 0;
-    }
-    json_decref(root);
-    return is_found;
-}
-
-/* Watch callback: returns false, which ends the watch, when the key is deleted. The first line of a
- * new watch ends it too, because the key may have been deleted before the watch began. */
-static bool on_line(void *context, const struct trilith_watch_line *line)
-{
-    struct waiter *waiter = context;
-    bool is_first = waiter->position[0] == '\0';
-    (void)snprintf(waiter->position, sizeof waiter->position, "%s", line->position);
-    if (!is_first)
-        waiter->wake = line->has_events && has_deletion(line) ? WAKE_DELETED : WAKE_TIMER;
-    return waiter->wake == WAKE_TIMER;
-}
-
-static bool is_watch_over(void *context)
-{
-    const struct waiter *waiter = context;
-    return trilith_lock_clock_ms() >= waiter->watch_end_ms ||
-           (waiter->stop.is_stopped != NULL && waiter->stop.is_stopped(waiter->stop.context));
-}
-
-/* Watches the predecessor or the lock's key until there is something to do, and sets
- * waiter->wake. */
-static enum trilith_status wait_for_deletion(struct waiter *waiter,
-                                             struct trilith_response *out_response)
-{
-    struct trilith_client *client = waiter->client;
-    bool has_position = waiter->position[0] != '\0';
-    bool is_first = waiter->predecessor.bytes == 0;
-    const struct trilith_watch_options options = {
-        .key = is_first ? waiter->lock->key : waiter->predecessor.data,
-        .key_bytes = is_first ? waiter->lock->key_bytes : waiter->predecessor.bytes,
-        .since = has_position ? waiter->position : NULL,
-        .keys_only = true,
-        .on_line = on_line,
-        .context = waiter};
-
-    waiter->wake = WAKE_UNSURE;
-    waiter->watch_end_ms = waiter->is_queued ? client_queue_of(client)->renewal_ms : UINT64_MAX;
-    waiter->stop = client_swap_stop(client, (struct client_stop){is_watch_over, waiter});
-    enum trilith_status status = trilith_watch(client, &options, out_response);
-    (void)client_swap_stop(client, waiter->stop);
-    if (!has_position) return status;
-    /* The watch may have failed because its resume position is too old, so start over without one.
-     * Any other error will occur again in the next watch, and is returned then. */
-    if (status != TRILITH_OK) waiter->wake = WAKE_UNSURE;
-    if (waiter->wake == WAKE_UNSURE) waiter->position[0] = '\0';
-    return TRILITH_OK;
-}
-
-/* Handles the result of a request for the queue. Returns TRILITH_OK if the waiter can proceed,
- * which it does without order if the cluster has refused the request. Returns TRILITH_NOT_FOUND if
- * the waiter has to join again, and TRILITH_UNAVAILABLE during an outage. */
-static enum trilith_status check_queue(struct waiter *waiter, enum trilith_status status)
-{
-    if (status == TRILITH_OK) return status;
-    /* The outcome that is unknown is that of the entry, and not that of the lock. */
-    if (status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN) return TRILITH_UNAVAILABLE;
-    waiter->predecessor.bytes = 0;
-    waiter->position[0] = '\0';
-    if (status == TRILITH_NOT_FOUND) return status;
-    client_queue_leave(waiter->client, waiter->lock);
-    waiter->is_queued = false;
-    return TRILITH_OK;
-}
-
-/* Returns whether a read finds the lock's key. Unlike a PUT that fails, a read is no log entry. */
+/* Returns whether a read finds the lock's key, and reports a key that never expires. */
 static bool find_holder(const struct waiter *waiter)
 {
     const struct trilith_lock *lock = waiter->lock;
@@ -331,59 +276,132 @@ static bool find_holder(const struct waiter *waiter)
     return status == TRILITH_OK;
 }
 
-/* Waits for one event. Returns TRILITH_OK if it is time to try to acquire the lock, and
- * TRILITH_NOT_FOUND or TRILITH_CONDITION_FAILED if the waiter has to wait further. */
-static enum trilith_status wait_once(struct waiter *waiter, struct trilith_response *out_response)
+/* Watch callback: ends a new watch at its first line, and a resumed one at its first event. */
+static bool on_line(void *context, const struct trilith_watch_line *line)
+{
+    struct waiter *waiter = context;
+    bool is_first = waiter->position[0] == '\0';
+    (void)snprintf(waiter->position, sizeof waiter->position, "%s", line->position);
+    return !is_first && !line->has_events;
+}
+
+/* Tries to create the lock's key, and otherwise waits until that is absent or has changed. */
+static enum trilith_status take_turn_without_queue(struct waiter *waiter,
+                                                   struct trilith_response *response)
 {
     struct trilith_client *client = waiter->client;
-    enum trilith_status status;
-    if (waiter->is_queued) {
-        status = check_queue(waiter, client_queue_stay(client, waiter->lock, out_response));
-        if (status != TRILITH_OK) return status;
-        trilith_response_clear(out_response);
-    }
+    enum trilith_status status =
+        put_claim(client, waiter->lock, waiter->value, TRILITH_REVISION_ABSENT, response);
+    if (status != TRILITH_CONDITION_FAILED) return status;
+    waiter->has_seen_holder = true;
 
-    status = wait_for_deletion(waiter, out_response);
+    struct trilith_watch_options options = {.key = waiter->lock->key,
+                                            .key_bytes = waiter->lock->key_bytes,
+                                            .keys_only = true,
+                                            .on_line = on_line,
+                                            .context = waiter};
+    waiter->position[0] = '\0';
+    trilith_response_clear(response);
+    status = trilith_watch(client, &options, response);
     if (status != TRILITH_OK) return status == TRILITH_UNAVAILABLE ? status : TRILITH_ERROR;
-    if (waiter->wake == WAKE_TIMER || client_is_stopped(client)) return TRILITH_CONDITION_FAILED;
-    if (waiter->wake == WAKE_DELETED && waiter->predecessor.bytes == 0) return TRILITH_OK;
 
-    /* The predecessor may have left without acquiring the lock, so others may still be ahead. */
-    if (waiter->is_queued) {
-        trilith_response_clear(out_response);
-        status = check_queue(waiter, client_queue_find_predecessor(
-                                         client, waiter->lock, &waiter->predecessor, out_response));
-        if (status != TRILITH_OK) return status;
-        if (waiter->predecessor.bytes != 0) return TRILITH_CONDITION_FAILED;
+    /* The deletion may have preceded the watch. A lasting error recurs in the next turn. */
+    if (!client_is_stopped(client) && find_holder(waiter)) {
+        options.since = waiter->position;
+        trilith_response_clear(response);
+        (void)trilith_watch(client, &options, response);
     }
+    return TRILITH_CONDITION_FAILED;
+}
 
-    /* After a PUT with an unknown outcome, the holder may be this client. Only try_once() can
-     * recognize that. */
-    bool may_be_own = waiter->lock->value[0] != '\0';
-    return !may_be_own && find_holder(waiter) ? TRILITH_CONDITION_FAILED : TRILITH_OK;
+/* Waits at a node for a third of the TTL, so that the lock is fresh enough if the request gets it.
+ * Returns TRILITH_CONDITION_FAILED if the caller has to wait further. */
+static enum trilith_status take_turn(struct waiter *waiter, struct trilith_response *response)
+{
+    struct trilith_client *client = waiter->client;
+    struct trilith_lock *lock = waiter->lock;
+    bool may_exist = lock->value[0] != '\0';
+    if (!may_exist && !choose_value(lock))
+        return client_fail(response, TRILITH_ERROR, "cannot get random bytes");
+
+    uint64_t wait_ms = TL_MIN((uint64_t)lock->ttl_s * 1000u / 3, WAIT_MS_MAX);
+    char query[128];
+    (void)snprintf(query, sizeof query, "?op=lock&ttl=%u&holder=%.32s&wait=%llums",
+                   (unsigned)lock->ttl_s, holder_of(lock), (unsigned long long)wait_ms);
+    char *path = client_kv_path(lock->key, lock->key_bytes, query);
+    if (path == NULL) return client_fail(response, TRILITH_ERROR, "out of memory");
+    const struct bytes value = claim_of(lock, waiter->value).value;
+    lock->renewed_ms = trilith_lock_clock_ms();
+    enum trilith_status status =
+        client_wait(client, path, value.data, value.count, lock->ttl_s, wait_ms, response);
+    free(path);
+
+    if (strcmp(response->code, "lock_held") == 0) {
+        if (!waiter->has_seen_holder) (void)find_holder(waiter);
+        waiter->has_seen_holder = true;
+        return TRILITH_CONDITION_FAILED;
+    }
+    if (has_no_queue(response)) {
+        if (!may_exist) lock->value[0] = '\0';
+        trilith_response_clear(response);
+        return take_turn_without_queue(waiter, response);
+    }
+    if (status != TRILITH_OK) return status;
+
+    uint64_t revision = response->revision;
+    if (response->http_status != 201) {
+        lock->value[0] = '\0';
+        trilith_response_clear(response);
+        return put_claim(client, lock, waiter->value, revision, response);
+    }
+    lock->fence = revision;
+    memcpy(lock->cluster, response->cluster, sizeof lock->cluster);
+    return end_attempt(client, lock, status, true, response);
+}
+
+static bool has_passed(void *context)
+{
+    return trilith_lock_clock_ms() >= *(const uint64_t *)context;
+}
+
+/* Leaves the queue, or releases a lock that was handed over meanwhile, even if the client is
+ * stopped. Returns whether a node has done so. */
+static bool leave(struct trilith_client *client, struct trilith_lock *lock)
+{
+    if (lock->value[0] == '\0') return false;
+    char query[64];
+    (void)snprintf(query, sizeof query, "?op=unlock&holder=%.32s", holder_of(lock));
+    uint64_t end_ms = trilith_lock_clock_ms() + LEAVE_MS_MAX;
+    struct client_stop stop = client_swap_stop(client, (struct client_stop){has_passed, &end_ms});
+    struct trilith_response response;
+    enum trilith_status status = send_unlock(client, lock, query, NULL, &response);
+    trilith_response_clear(&response);
+    (void)client_swap_stop(client, stop);
+
+    bool has_ended = status == TRILITH_OK || status == TRILITH_NOT_FOUND;
+    if (has_ended) lock->value[0] = '\0';
+    return has_ended;
 }
 
 /* Waits for the lock and acquires it. Returns TRILITH_CONDITION_FAILED if the client is stopped, or
- * has left the cluster. */
-static enum trilith_status wait_for_lock(struct waiter *waiter, struct trilith_response *response)
+ * has left `cluster`, which the first response sets if it is empty. */
+static enum trilith_status wait_for_lock(struct waiter *waiter, char cluster[TRILITH_CLUSTER_BYTES],
+                                         struct trilith_response *response)
 {
-    for (;;) {
+    struct trilith_client *client = waiter->client;
+    enum trilith_status status;
+    do {
         trilith_response_clear(response);
-        enum trilith_status status = wait_once(waiter, response);
-        if (client_is_stopped(waiter->client) || has_left(waiter->client, waiter->cluster))
-            return TRILITH_CONDITION_FAILED;
-        if (status == TRILITH_OK) {
-            trilith_response_clear(response);
-            status = try_once(waiter->client, waiter->lock, waiter->value, response);
-            /* After a lock was acquired too late and lost, the waiter joins again at the end. */
-            if (waiter->is_queued && client_queue_of(waiter->client)->lease == 0) {
-                waiter->position[0] = '\0';
-            }
-            if (status != TRILITH_CONDITION_FAILED) return status;
-        } else if (status == TRILITH_UNAVAILABLE || status == TRILITH_ERROR) {
-            return status;
-        }
-    }
+        status = take_turn(waiter, response);
+        if (status == TRILITH_OK) return status;
+        if (cluster[0] == '\0') memcpy(cluster, client_cluster_of(client), TRILITH_CLUSTER_BYTES);
+        if (has_left(client, cluster)) return TRILITH_CONDITION_FAILED;
+    } while (status == TRILITH_CONDITION_FAILED && !client_is_stopped(client));
+
+    /* During an outage the place is kept for the caller's next call. */
+    if (!client_is_stopped(client)) return status;
+    bool is_held = leave(client, waiter->lock) || waiter->has_seen_holder;
+    return is_held ? TRILITH_CONDITION_FAILED : status;
 }
 
 enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,
@@ -397,30 +415,18 @@ enum trilith_status trilith_lock_acquire_with_value(struct trilith_client *clien
                                                     size_t value_bytes, bool waits,
                                                     struct trilith_response *out_response)
 {
-    const struct bytes own_value = {.data = value, .count = value_bytes};
     if (lock->ttl_s == 0) return client_fail(out_response, TRILITH_USAGE, "a lock needs a TTL");
+    if (lock->key_bytes == 0) return client_fail(out_response, TRILITH_USAGE, "the key is empty");
     *out_response = (struct trilith_response){};
+    lock->fence = 0;
     /* A waiter tolerates many errors, but the caller must learn of a change of the cluster. */
     char cluster[TRILITH_CLUSTER_BYTES];
     memcpy(cluster, client_cluster_of(client), sizeof cluster);
-    bool must_yield = waits && client_queue_must_yield(client, lock);
-    enum trilith_status status = must_yield || has_left(client, cluster)
-                                     ? TRILITH_CONDITION_FAILED
-                                     : try_once(client, lock, own_value, out_response);
-    if (cluster[0] == '\0') memcpy(cluster, client_cluster_of(client), sizeof cluster);
 
-    if (status == TRILITH_CONDITION_FAILED && waits && !has_left(client, cluster)) {
-        struct waiter waiter = {.client = client,
-                                .lock = lock,
-                                .value = own_value,
-                                .cluster = cluster,
-                                .is_queued = client_queue_is_usable(client, lock)};
-        status = wait_for_lock(&waiter, out_response);
-    }
-
-    /* During an outage the entry is kept for the caller's next call. */
-    bool is_outage = status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN;
-    if (!is_outage || client_is_stopped(client)) client_queue_leave(client, lock);
+    struct waiter waiter = {.client = client, .lock = lock, .value = {value, value_bytes}};
+    enum trilith_status status =
+        waits ? wait_for_lock(&waiter, cluster, out_response)
+              : put_claim(client, lock, waiter.value, TRILITH_REVISION_ABSENT, out_response);
     if (status != TRILITH_CONDITION_FAILED) return status;
     trilith_response_clear(out_response);
     if (has_left(client, cluster))

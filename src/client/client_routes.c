@@ -21,7 +21,8 @@
 
 #define PAUSE_FACTOR 1000u
 
-const char *client_tag_of_key(const void *key, size_t key_bytes, size_t *out_bytes)
+/* Returns the tag within the key and sets *out_bytes, or returns NULL if the key has no tag. */
+static const char *tag_of_key(const void *key, size_t key_bytes, size_t *out_bytes)
 {
     const char *text = key;
     const char *open = key_bytes > 0 ? memchr(text, '{', key_bytes) : NULL;
@@ -36,7 +37,7 @@ const char *client_tag_of_key(const void *key, size_t key_bytes, size_t *out_byt
 uint32_t client_tablet_of_key(const void *key, size_t key_bytes)
 {
     size_t tag_bytes = 0;
-    const char *tag = client_tag_of_key(key, key_bytes, &tag_bytes);
+    const char *tag = tag_of_key(key, key_bytes, &tag_bytes);
     uint64_t hash =
         (tag != NULL ? XXH3_128bits(tag, tag_bytes) : XXH3_128bits(key, key_bytes)).low64;
     uint64_t low = (hash & UINT32_MAX) * CLIENT_TABLETS_COUNT;

@@ -147,8 +147,3 @@ bool client_is_stopped(const struct trilith_client *client)
 {
     return client->stop.is_stopped != NULL && client->stop.is_stopped(client->stop.context);
 }
-
-struct client_queue *client_queue_of(struct trilith_client *client)
-{
-    return &client->queue;
-}

@@ -41,7 +41,6 @@ struct trilith_client {
     struct client_stop stop;
     void (*on_waiting)(const char *reason); /* NULL after its call, or after any response */
     void (*on_permanent_key)(void);         /* NULL after its call */
-    struct client_queue queue;
     struct client_scans scans;
     struct client_cluster cluster;
     bool checks_cluster;
@@ -83,6 +82,8 @@ struct request {
     bool is_renewal; /* true for a lease or lock renewal, which is safe to repeat */
     bool is_once;    /* true for a write without an Idempotency-Key, which must not arrive twice */
     uint32_t idle_s_min; /* the time that a healthy node may need before it responds */
+    /* The time for which the node may hold each attempt, in addition to all timeouts. */
+    uint64_t wait_ms;
     uint64_t begin_ms;
     uint64_t deadline_ms; /* when the request times out; for a stream, when its first data is due */
     struct client_stream *stream; /* may be NULL */

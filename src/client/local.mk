@@ -6,7 +6,7 @@ libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/
     src/client/client_cluster.c src/client/client_scan.c include/trilith/client/client_results.h \
     include/trilith/client/client_txn.h \
     src/client/client_direct.c src/client/client_replicas.c include/trilith/client/client_replicas.h \
-    src/client/client_queue.c src/client/client_tls.c src/client/client_tls.h \
+    src/client/client_tls.c src/client/client_tls.h \
     src/client/client_endpoint.c include/trilith/client/client_endpoint.h \
     src/client/client_settings.c src/client/client_state.h include/trilith/client/client_waiting.h \
     src/client/client_pool.c src/client/client_internal.h include/trilith/client/client_pool.h \

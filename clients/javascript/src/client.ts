@@ -10,7 +10,6 @@ import { ConflictError, errorOf, ignore } from "./errors.js";
 import { Lease, Lock } from "./leases.js";
 import { Mirror } from "./mirror.js";
 import type { Response } from "./pool.js";
-import { Waiter } from "./queue.js";
 import { readPage, scanPages } from "./scan.js";
 import { type ConnectOptions, loadSettings } from "./settings.js";
 import { timeoutError, Transaction } from "./transaction.js";
@@ -21,6 +20,7 @@ import type {
   VersionsScanOptions, WatchOptions, Written,
 } from "./types.js";
 import { readIndex, readVersion, scanIndexes } from "./versions.js";
+import { Waiter } from "./waiter.js";
 import { Watch } from "./watch.js";
 
 const CONFLICTS_MAX = 100;

@@ -17,6 +17,11 @@ const TTL_MAX = 2_000_000; // A timer cannot wait much longer than this number o
 const RENEWAL_PAUSE_MS = 200;
 /** The errors by which the cluster reports that a lock or lease has ended. */
 const ENDED = ["no_lease", "not_found", "condition_failed"];
+/**
+ * @internal The errors by which op=lock or op=unlock is refused as such: by a node of the previous release, before the
+ * end of an upgrade, or for a large value.
+ */
+export const NO_QUEUE = ["bad_request", "not_enabled", "value_too_large"];
 
 /** @internal */
 export function checkTtl(ttl: number): void {
@@ -25,33 +30,27 @@ export function checkTtl(ttl: number): void {
   }
 }
 
-/** @internal Returns a value for a lock's key, which names the holder and is unique to one acquisition. */
-export function lockValue(): Buffer {
-  return Buffer.from(`${hostname()} ${process.pid} ${randomKey()}`);
-}
-
-/** @internal What an attempt stores in a lock's key. It is unique to one acquisition. */
+/** @internal What an attempt stores in a lock's key. `holder` is unique to one acquisition. */
 export interface Claim {
+  holder: string;
   value: Buffer;
   contentType: string;
 }
 
-/** @internal Two clients may choose the same value, so the content type is then the unique part. */
+/** @internal Without a value, the claim names the host and the process. */
 export function makeClaim(value?: Value): Claim {
-  if (value === undefined) return { value: lockValue(), contentType: "text/plain" };
-  return { value: toBytes(value), contentType: `text/plain; holder=${randomKey()}` };
+  const holder = randomKey();
+  const contentType = `text/plain; holder=${holder}`;
+  return { holder, value: toBytes(value ?? `${hostname()} ${process.pid} ${holder}`), contentType };
 }
 
-/** @internal Grants a lease that does not renew itself, and returns its id and its tablet. */
-export async function grantLease(
-  transport: Transport, cluster: Cluster, { ttl = DEFAULT_TTL, tag, signal }: LeaseOptions,
-): Promise<{ id: string; tablet: number }> {
-  const path = withQuery("/v1/leases", { ttl, tag });
-  const tablet = tag === undefined ? 0 : tabletOf(transport.hasher, toBytes(tag));
-  return transport.call(
-    { method: "POST", path, isWrite: true, urgentTtl: ttl, tablet, cluster, signal },
-    ({ body }) => ({ id: BigInt(parseJson<{ lease: string }>(body).lease).toString(), tablet }),
-  );
+/** The arguments of an attempt of a waiter. */
+interface Attempt {
+  claim?: Claim;
+  /** The revision that the lock's key must have. By default, the key must be absent. */
+  revision?: bigint;
+  /** The function to call once the key has been written. */
+  onCreated?: () => void;
 }
 
 /** The part that leases and locks have in common. */
@@ -101,15 +100,20 @@ abstract class Renewable {
     return this.held;
   }
 
-  /** @internal Ends the renewals and deletes the resource, once. Returns false if it had been lost before. */
-  protected async delete(path: string): Promise<boolean> {
+  /**
+   * @internal Ends the renewals and deletes the resource, once. Returns false if it had been lost before. A POST to
+   * `unlockPath` is tried first.
+   */
+  protected async delete(path: string, unlockPath?: string): Promise<boolean> {
     if (this.#isDeleted) return true;
     this.#isDeleted = true;
     const wasHeld = this.held;
     this.#end(new ClosedError("closed", `${this.name} was released`));
     const call: Call = { ...this.#renewal, method: "DELETE", path, isWrite: true, signal: undefined };
     try {
-      return await this.#transport.call(call, () => wasHeld);
+      const unlock = unlockPath && this.#transport.call({ ...call, method: "POST", path: unlockPath }, () => true);
+      if (!(unlock && (await unlock.catch(ignore(...NO_QUEUE))))) await this.#transport.call(call, () => {});
+      return wasHeld;
     } catch (error) {
       if (this.cluster.replaced.aborted) return false;
       if (wasHeld && !hasCode(error, ...ENDED)) throw error;
@@ -162,10 +166,15 @@ export class Lease extends Renewable implements AsyncDisposable {
 
   /** @internal */
   static async grant(transport: Transport, cluster: Cluster, options: LeaseOptions): Promise<Lease> {
-    const { ttl = DEFAULT_TTL } = options;
+    const { ttl = DEFAULT_TTL, tag, signal } = options;
     checkTtl(ttl);
+    const path = withQuery("/v1/leases", { ttl, tag });
+    const tablet = tag === undefined ? 0 : tabletOf(transport.hasher, toBytes(tag));
     const sentAt = performance.now();
-    const { id, tablet } = await grantLease(transport, cluster, options);
+    const id = await transport.call(
+      { method: "POST", path, isWrite: true, urgentTtl: ttl, tablet, cluster, signal },
+      ({ body }) => BigInt(parseJson<{ lease: string }>(body).lease).toString(),
+    );
     const lease = new Lease(transport, cluster, id, ttl, tablet);
     if (!(await lease.start(sentAt))) throw new LostError("lost", "granting the lease took longer than its TTL");
     return lease;
@@ -197,18 +206,19 @@ export class Lock extends Renewable implements AsyncDisposable {
     super(transport, cluster, `the lock ${key}`, ttl, { method: "POST", path, tablet, headers });
   }
 
-  /** @internal Makes one attempt to acquire the lock. `onCreated` is called once the key exists. */
+  /** @internal Makes one attempt to acquire the lock. */
   static async acquire(
     transport: Transport, cluster: Cluster, key: Buffer, options: LockOptions,
-    claim = makeClaim(options.value), onCreated?: () => void,
+    { claim = makeClaim(options.value), revision, onCreated }: Attempt = {},
   ): Promise<Lock | undefined> {
     const { ttl = DEFAULT_TTL, signal } = options;
     checkTtl(ttl);
+    const condition = revision === undefined ? { "if-none-match": "*" } : { "if-match": `"${revision}"` };
     const sentAt = performance.now();
     const fence = await transport.call({
       method: "PUT",
       path: keyPath(key, { ttl }),
-      headers: { "if-none-match": "*", "content-type": claim.contentType },
+      headers: { ...condition, "content-type": claim.contentType },
       body: claim.value,
       isWrite: true,
       urgentTtl: ttl,
@@ -218,21 +228,20 @@ export class Lock extends Renewable implements AsyncDisposable {
     }, (response) => parseEtag(response.header("etag"))).catch(ignore("condition_failed"));
     if (fence === undefined) return undefined;
     onCreated?.();
+    return Lock.adopt(transport, cluster, key, fence, ttl, sentAt);
+  }
+
+  /** @internal Returns the lock that was requested at `sentAt`, unless it has ended. Renews it first if it is old. */
+  static async adopt(
+    transport: Transport, cluster: Cluster, key: Buffer, fence: bigint, ttl: number, sentAt = -Infinity,
+  ): Promise<Lock | undefined> {
     const lock = new Lock(transport, cluster, key, fence, ttl);
     return (await lock.start(sentAt)) ? lock : undefined;
   }
 
-  /** @internal Renews and returns a lock that an attempt with an unknown outcome has acquired, unless it has ended. */
-  static async adopt(
-    transport: Transport, cluster: Cluster, key: Buffer, fence: bigint, ttl: number,
-  ): Promise<Lock | undefined> {
-    const lock = new Lock(transport, cluster, key, fence, ttl);
-    return (await lock.start(-Infinity)) ? lock : undefined;
-  }
-
   /** Releases the lock. Throws a LostError if the lock was not held until now. */
   async release(): Promise<void> {
-    if (await this.delete(keyPath(this.key))) return;
+    if (await this.delete(keyPath(this.key), keyPath(this.key, { op: "unlock" }))) return;
     throw new LostError("lost", `the lock ${this.key} was lost before its release`);
   }
 

@@ -94,6 +94,11 @@ export class Retries {
     return Math.min(this.attemptMs, this.leftMs(now));
   }
 
+  /** Adds time that does not count toward the timeout. */
+  extend(ms: number): void {
+    this.#deadline += ms;
+  }
+
   /** Updates the outcome with a failed attempt. */
   record(failure: Failure, began: number): void {
     if (this.isWrite && failure.mayBeExecuted) {

@@ -41,6 +41,8 @@ export interface Call extends Request, Scope {
   urgentTtl?: number;
   /** The tablet of that lock or lease. */
   tablet?: number;
+  /** The time for which the node may hold each attempt, in addition to all timeouts. Such a call needs no turn. */
+  waitMs?: number;
   /** For a renewal, the time at which that lock or lease would be lost. */
   expiresAt?: number;
   /** The function to call when the call's turn has come, before anything is sent. */
@@ -111,6 +113,7 @@ export class Transport {
   readonly #renewals = new Renewals();
   readonly #latencies = new Latencies();
   #callsCount = 0;
+  #waitsCount = 0;
   /** The endpoint at which calls begin. */
   #current: Pool;
 
@@ -186,6 +189,11 @@ export class Transport {
     return this.#callsCount >= CALLS_MAX;
   }
 
+  /** True if as many calls wait at nodes as may read and write. */
+  get hasManyWaits(): boolean {
+    return this.#waitsCount >= CALLS_MAX;
+  }
+
   /** Throws if the cluster of the scope is replaced, or if this is the application's first call since a change. */
   checkScope(scope: Scope): void {
     this.#tracker.check(scope);
@@ -206,6 +214,10 @@ export class Transport {
 
   async #runInTurn(call: BoundCall, retries: Retries): Promise<Response> {
     const { urgentTtl, tablet = 0, expiresAt, signal } = call;
+    if (call.waitMs) {
+      this.#waitsCount++;
+      return this.#run(call, retries).finally(() => this.#waitsCount--);
+    }
     if (urgentTtl !== undefined) {
       const deadline = expiresAt ?? performance.now() + Math.min(urgentTtl * 1000, this.#timeoutMs);
       return this.#renewals.run(tablet, deadline, signal, (hasWaited) => this.#begin(call, retries, tablet, hasWaited));
@@ -320,7 +332,7 @@ export class Transport {
   }
 
   async #run(call: BoundCall, retries: Retries): Promise<Response> {
-    const { cluster } = call;
+    const { cluster, waitMs = 0 } = call;
     const codes = new Map<Pool, string>();
     let id: WriteId | undefined;
     let endpoint = this.#current;
@@ -338,8 +350,10 @@ export class Transport {
       this.#credentials.refresh(began);
       const leader = isFirst && call.key ? cluster.routes?.find(call.key, began) : undefined;
       const result = leader || endpoint.ip
-        ? await (leader ?? endpoint).send(withIds(call, id), retries.beginAttempt(began), retries.leftMs(began))
+        ? await (leader ?? endpoint).send(
+          withIds(call, id), retries.beginAttempt(began) + waitMs, retries.leftMs(began) + waitMs)
         : unresolved(endpoint);
+      retries.extend(Math.min(performance.now() - began, waitMs));
       const isForeign = result instanceof Response && this.#tracker.isForeign(cluster, result, !leader);
       if (isForeign) result.stream?.destroy();
       const response = result instanceof Response && !isForeign ? result : undefined;

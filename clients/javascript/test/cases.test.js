@@ -11,7 +11,6 @@ import { cases, internal, open, serve, serveNamed, serveQueue, stopClock, writeI
 
 const { decodeBytes, encodeTxn, parseEtag } = await internal("encoding");
 const { hasReached } = await internal("feed");
-const { queuePrefix } = await internal("queue");
 const { Replicas } = await internal("replicas");
 const { tabletOf, tabletsOf } = await internal("routes");
 const { loadSettings } = await internal("settings");
@@ -50,14 +49,6 @@ test("groups", () => {
     replicas.learn(tabletsOf(body));
     replicas.choose(tablet, 0).leader?.beginGet();
     assert.deepEqual(Object.values(replicas.choose(tablet, 0)).map(({ address }) => address), nodes);
-  }
-});
-
-test("queues", async () => {
-  const hasher = await createXXHash128();
-  for (const { key, padding, shards, suffix } of cases.queues) {
-    const bytes = Buffer.concat([Buffer.from(key), Buffer.alloc(padding, "x")]);
-    assert.deepEqual(queuePrefix(hasher, bytes, shards) ?? null, suffix && Buffer.concat([bytes, Buffer.from(suffix)]));
   }
 });
 

@@ -20,7 +20,6 @@ const TOKEN = `trl_${"5a".repeat(32)}`;
 const CLOSED_PORT = "127.0.0.1:1";
 const SHARDS = { body: { tablets: [{ tablet: 1 }] } };
 const NO_SHARDS = { body: { tablets: [] } };
-const EMPTY_PAGE = { body: { items: [], next: null } };
 const errorLine = (code) => `${JSON.stringify({ error: { code, message: "test" } })}\n`;
 const COMPACTED = { status: 410, body: errorLine("compacted") };
 
@@ -412,7 +411,7 @@ test("a lost watch ends the sessions, but a closed watch does not", async (t) =>
 });
 
 test("a watch and a waiter outlast a TLS failure, unless it is their first result", async (t) => {
-  const { address } = await serve(t, [{ body: line(1) }, { body: line(1) + line(2, "a") }, NO_SHARDS, EMPTY_PAGE, "ok"]);
+  const { address } = await serve(t, [{ body: line(1) }, { body: line(1) + line(2, "a") }, "ok", "lock_held", "created"]);
   const db = await open(t, address);
   const { mock } = t.mock.method(Transport.prototype, "call");
   for (const index of [1, 3, 6]) mock.mockImplementationOnce(() => Promise.reject(new AccessError("tls_failed", "")), index);
@@ -623,28 +622,49 @@ test("the renewal with the earliest deadline is next, and other tablets do not w
   assert.deepEqual(admitted, [...first, 9, 1, 2, 3]);
 });
 
-test("a lock whose response was lost is recognized and renewed", async (t) => {
-  let now = 0;
-  t.mock.method(performance, "now", () => now);
-  const stored = { ...cases.responses.ok };
-  const replies = [NO_SHARDS, EMPTY_PAGE, "lost", "condition_failed", stored, "ok"];
-  const { address, requests } = await serve(t, async (request) => {
-    if (replies[0] === "lost") {
-      stored.body = (await collect(request)).join("");
-      now += 60_000;
-    }
-    return replies.shift();
-  });
-  const lock = await (await open(t, address)).lock("k", { ttl: 1000 });
-  assert.deepEqual([lock.fence, requests.at(-1).headers["if-match"]], [7n, '"7"']);
+/** Returns the ids in the requests with op=lock. */
+const holdersOf = (requests) => requests.flatMap(({ url }) => /op=lock.*holder=(\w+)/.exec(url)?.[1] ?? []);
+
+test("a free lock takes one request, and its release another", async (t) => {
+  const { address, requests } = await serve(t, ["created", "ok"]);
+  await (await open(t, address)).withLock("k", ({ fence }) => assert.equal(fence, 7n), { ttl: 30 });
+  const first = `/v1/kv/k?op=lock&ttl=30&holder=${holdersOf(requests)[0]}&wait=10000ms`;
+  assert.deepEqual(requests.map(({ url }) => url), [first, "/v1/kv/k?op=unlock"]);
 });
 
-test("a lock with a value is recognized only by its holder", async (t) => {
+test("a wait keeps its id, and replaces it when it gets the lock", async (t) => {
+  const { address, requests } = await serve(t, ["lock_held", "lost", "ok", { headers: { ETag: '"9"' }, body: {} }]);
+  const lock = await (await open(t, address)).lock("k", { ttl: 1000 });
+  const [[first, ...others], { headers }] = [holdersOf(requests), requests.at(-1)];
+  assert.deepEqual([lock.fence, headers["if-match"], others], [9n, '"7"', [first, first]]);
+  assert(!headers["content-type"].includes(first));
+});
+
+test("a copy that is second to replace the id waits again", async (t) => {
+  const { address, requests } = await serve(t, ["ok", "condition_failed", "created"]);
+  await (await open(t, address)).lock("k", { ttl: 1000 });
+  assert.equal(new Set(holdersOf(requests)).size, 2);
+});
+
+test("a client that gives up leaves the queue", async (t) => {
+  const stop = new AbortController();
+  const { address, requests } = await serve(t, ({ url }) => (url.includes("op=lock") ? stop.abort() : "ok"));
+  await assert.rejects((await open(t, address)).lock("k", { signal: stop.signal }), { code: "aborted" });
+  assert.equal(requests.at(-1).url, `/v1/kv/k?op=unlock&holder=${holdersOf(requests)[0]}`);
+});
+
+test("an older node gets a PUT and a DELETE", async (t) => {
+  const { address, requests } = await serve(t, ["bad_request", "created", "bad_request", "ok"]);
+  await (await open(t, address)).withLock("k", () => {});
+  assert.deepEqual(requests.map(({ method }) => method), ["POST", "PUT", "POST", "DELETE"]);
+});
+
+test("a PUT whose response was lost is recognized only by its holder", async (t) => {
   let now = 0;
   t.mock.method(performance, "now", () => now);
   for (const otherHolder of [undefined, "text/plain; holder=0123"]) {
     const stored = { ...cases.responses.ok, body: "db1" };
-    const replies = [NO_SHARDS, EMPTY_PAGE, "lost", "condition_failed", stored];
+    const replies = ["bad_request", "lost", "bad_request", "condition_failed", stored];
     const stop = new AbortController();
     const { address } = await serve(t, async (request) => {
       if (replies[0] === "lost") {
@@ -652,30 +672,12 @@ test("a lock with a value is recognized only by its holder", async (t) => {
         stored.headers = { ...stored.headers, "Content-Type": otherHolder ?? request.headers["content-type"] };
         now += 60_000;
       }
-      if (request.url.startsWith("/v1/leases")) stop.abort(); // The client has begun to wait.
+      if (request.url.startsWith("/v1/watch")) stop.abort(); // The client has begun to wait.
       return replies.shift() ?? "ok";
     });
     const lock = (await open(t, address)).lock("k", { ttl: 1000, value: "db1", signal: stop.signal });
     assert.equal(await lock.then(({ fence }) => fence, () => undefined), otherHolder ? undefined : 7n);
   }
-});
-
-test("a lock that is lost while it leaves the queue is acquired again, with a new value", async (t) => {
-  let now = 0;
-  t.mock.method(performance, "now", () => now);
-  const values = new Set();
-  const { address } = await serve(t, async (request) => {
-    const { method, url } = request;
-    if (method === "DELETE") now = 1_000_000;
-    if (url.startsWith("/v1/kv/k?")) values.add((await collect(request)).join(""));
-    if (url === "/v1/tablets") return NO_SHARDS;
-    if (url.startsWith("/v1/leases")) return { body: { lease: "8" } };
-    if (url.startsWith("/v1/kv?")) return { body: { items: [{ ...item("k~waiter~8"), lease: "8" }], next: null } };
-    if (url.startsWith("/v1/watch")) return { body: line(1), stays: true };
-    return method === "GET" ? { status: 404, body: errorLine("not_found") } : "ok";
-  });
-  const lock = await (await open(t, address)).lock("k", { ttl: 1000 });
-  assert.deepEqual([lock.held, values.size], [true, 2]);
 });
 
 test("the age of a lock counts from the request, and a late grant is confirmed first", async (t) => {
@@ -695,20 +697,14 @@ test("the age of a lock counts from the request, and a late grant is confirmed f
   assert(!lock.held && lock.signal.reason instanceof LostError);
 });
 
-test("a waiter leaves a silent node after the TTL, which is sooner than other watches", async (t) => {
-  const { address } = await serve(t, ({ method, url }) => {
-    if (url === "/v1/tablets") return SHARDS;
-    if (url.includes("since=")) return "forbidden";
-    if (url.startsWith("/v1/watch")) return { body: line(1), stays: true };
-    return method === "PUT" ? "condition_failed" : "ok";
-  });
+test("a waiter leaves a silent node soon after its wait", async (t) => {
+  const { address } = await serve(t, [undefined, "forbidden", "ok"]);
   const db = await open(t, address);
-  await assert.rejects(db.lock("{}without a queue", { ttl: 1, signal: AbortSignal.timeout(SILENCE_MS - 1000) }), AccessError);
+  await assert.rejects(db.lock("k", { ttl: 1, signal: AbortSignal.timeout(SILENCE_MS - 1000) }), AccessError);
 });
 
 test("a lock reports its loss while a renewal hangs", async (t) => {
-  const replies = [NO_SHARDS, EMPTY_PAGE];
-  const { address } = await serve(t, ({ method }) => (method === "POST" ? undefined : replies.shift() ?? "ok"));
+  const { address } = await serve(t, ({ url }) => (url.includes("op=touch") ? undefined : "created"));
   t.mock.method(performance, "now", () => 0);
   const db = await open(t, address);
   await assert.rejects(db.withLock("k", ({ signal }) => once(signal, "abort"), { ttl: 1 }), LostError);

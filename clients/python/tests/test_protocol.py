@@ -21,7 +21,7 @@ from trilith import (
     _data,
     _http,
     _leases,
-    _queue,
+    _locks,
     _renewals,
     _replicas,
     _routes,
@@ -245,14 +245,6 @@ class SharedCases(Base):
                     else:
                         node, began = gets[name].pop(0)
                         node.end_get(sign == "-", began, now)
-
-    def test_queues(self):
-        for case in CASES["queues"]:
-            key = bytes_of(case["key"]) + b"x" * case["padding"]
-            self.assertEqual(
-                _queue.queue_prefix(key, case["shards"]),
-                case["suffix"] and key + case["suffix"].encode(),
-            )
 
     def test_positions(self):
         for case in CASES["positions"]:
@@ -1081,28 +1073,61 @@ class Renewals(Base):
 
 
 class Locks(Base):
-    EMPTY_QUEUE = success(tablets=[]), success(items=[], count=0, next=None)
+    @staticmethod
+    def holders(server):
+        """Returns the ids in the requests with op=lock."""
+        targets = [request.target for request in server.requests]
+        return [text.split("holder=")[1][:32] for text in targets if "op=lock" in text]
 
-    async def test_a_lock_whose_response_was_lost_is_recognized_and_renewed(self):
-        server = await self.server(
-            *self.EMPTY_QUEUE,
-            lambda: self.skip_time(_transport, 300) or "lost",
-            "condition_failed",
-            lambda: {**OK, "body": lock._value.decode()},
-            "ok",
+    async def test_a_free_lock_takes_one_request_and_its_release_another(self):
+        server = await self.server("created", "ok")
+        async with self.client(server).lock("k", ttl=30) as lock:
+            self.assertEqual(lock.fence, 7)
+        self.assertEqual(
+            [request.target for request in server.requests],
+            [f"/v1/kv/k?op=lock&ttl=30&holder={lock._holder}&wait=10000ms", "/v1/kv/k?op=unlock"],
         )
-        lock = self.client(server).lock("k", ttl=1000)
-        self.assertEqual(((await lock).fence, server.header("If-Match")[-1]), (7, '"7"'))
 
-    async def test_a_lock_with_a_value_is_recognized_only_by_its_holder(self):
-        async def acquire(holder_of):
+    async def test_a_wait_keeps_its_id_and_replaces_it_when_it_gets_the_lock(self):
+        def lose():
+            self.skip_time(_transport, 300)
+            return "lost"
+
+        server = await self.server("lock_held", lose, "ok", success(revision=9))
+        lock = await self.client(server).lock("k", ttl=1000)
+        self.assertEqual((lock.fence, server.header("If-Match")[-1]), (9, '"7"'))
+        first, *others = self.holders(server)
+        self.assertEqual(others, [first, first])
+        self.assertNotIn(first, server.header("Content-Type")[-1])
+
+    async def test_a_copy_that_is_second_to_replace_the_id_waits_again(self):
+        server = await self.server("ok", "condition_failed", "created")
+        await self.client(server).lock("k", ttl=1000)
+        self.assertEqual(len(set(self.holders(server))), 2)
+
+    async def test_a_client_that_gives_up_leaves_the_queue(self):
+        server = await self.server("lock_held", SILENT, "ok")
+        with self.assertRaises(trilith.Conflict):
+            await self.client(server).lock("k", wait=0.5)
+        self.assertIn(f"op=unlock&holder={self.holders(server)[0]}", server.requests[-1].target)
+
+    async def test_an_older_node_gets_a_put_and_a_delete(self):
+        server = await self.server("bad_request", "created", "bad_request", success(deleted=True))
+        async with self.client(server).lock("k", ttl=30):
+            pass
+        self.assertEqual(server.header("If-None-Match"), ["", "*", "", ""])
+        self.assertEqual(server.requests[-1].target, "/v1/kv/k")
+
+    async def test_a_put_whose_response_was_lost_is_recognized_only_by_its_holder(self):
+        async def acquire(holder_of, seconds):
             def stored():
                 headers = {**OK["headers"], "Content-Type": holder_of(lock)}
                 return {**OK, "headers": headers, "body": "db1"}
 
             server = await self.server(
-                *self.EMPTY_QUEUE,
-                lambda: self.skip_time(_transport, 300) or "lost",
+                "bad_request",
+                lambda: self.skip_time(_transport, seconds) or "lost",
+                "bad_request",
                 "condition_failed",
                 stored,
                 "ok",
@@ -1110,33 +1135,10 @@ class Locks(Base):
             lock = self.client(server).lock("k", ttl=1000, value="db1")
             return await lock
 
-        self.patch(_queue.Waiter, "wait_for_turn", mock.AsyncMock(side_effect=TimeoutError))
-        self.assertEqual((await acquire(lambda lock: lock._content_type)).fence, 7)
-        with self.assertRaises(trilith.Conflict):
-            await acquire(lambda lock: "text/plain; holder=0123")
-
-    async def test_the_value_of_a_refused_attempt_is_not_used_again(self):
-        def refuse():
-            values.append(lock._value)
-            self.skip_time(_transport, 300)
-            return "no_leader"
-
-        values, lock = [], self.client(await self.server(*self.EMPTY_QUEUE, refuse, "ok")).lock(
-            "k", ttl=1000
-        )
-        self.assertNotEqual([(await lock)._value], values)
-
-    async def test_a_lock_that_is_lost_while_it_leaves_the_queue_is_acquired_again(self):
-        self.patch(
-            _queue.Waiter,
-            "leave",
-            mock.AsyncMock(side_effect=lambda: self.skip_time(_leases, 1000)),
-        )
-        self.patch(_queue.Waiter, "wait_for_turn", mock.AsyncMock())
-        lock = await self.client(
-            await self.server(*self.EMPTY_QUEUE, "ok", success(revision=9))
-        ).lock("k", ttl=1000)
-        self.assertEqual((lock.fence, lock.is_lost), (9, False))
+        self.patch(_locks.Lock, "_wait_for_change", mock.AsyncMock(side_effect=EOFError))
+        self.assertEqual((await acquire(lambda lock: lock._content_type, 300)).fence, 7)
+        with self.assertRaises(EOFError):
+            await acquire(lambda lock: "text/plain; holder=0123", 600)
 
     async def test_an_outage_ends_a_limited_wait(self):
         with self.assertRaises(trilith.Unavailable):
@@ -1145,7 +1147,7 @@ class Locks(Base):
             )
 
     async def test_the_ttl_counts_from_the_request(self):
-        server = await self.server(*self.EMPTY_QUEUE, lambda: self.skip_time(_leases, 300) or "ok")
+        server = await self.server(lambda: self.skip_time(_leases, 300) or "created")
         lock = await self.client(server).lock("k", ttl=1000)
         self.assertFalse(lock.is_lost)
         self.skip_time(_leases, 1000)

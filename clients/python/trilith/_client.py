@@ -6,7 +6,8 @@ from typing import Self, TypeVar
 
 from ._data import Key, Value
 from ._io import Io
-from ._leases import Lease, Lock
+from ._leases import Lease
+from ._locks import Lock
 from ._mirror import Mirror
 from ._settings import Path, Settings, make_settings
 from ._store import Store

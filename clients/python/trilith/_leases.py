@@ -1,41 +1,23 @@
-"""Leases and locks, which a background task renews."""
+"""Leases, and what they have in common with locks: a background task renews them."""
 
 import abc
 import asyncio
-import contextlib
 import math
-import os
-import socket
-from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
-from . import txn
-from ._data import Item, Key, Value, key_bytes, key_target, value_bytes
+from ._data import Key, value_bytes
 from ._errors import (
     ClusterChanged,
     ConditionFailed,
-    Conflict,
     Lost,
     NotFound,
     OutcomeUnknown,
     TrilithError,
     Unavailable,
 )
-from ._queue import PAUSE_SECONDS, Waiter
 from ._routes import tablet_of
 from ._runtime import Resource, now, pauses
-from ._store import Store, lease_grant, lease_renewal, lease_revocation
-from ._transport import Request, Transport, member
-
-T = TypeVar("T")
-
-_UNREACHED_REVISION = 2**63 - 1
-
-
-def _lock_value() -> bytes:
-    """Returns a value that names this process, and by which a lock can recognize its key after a
-    lost response."""
-    return f"{socket.gethostname()} {os.getpid()} {os.urandom(16).hex()}".encode()
+from ._store import lease_grant, lease_renewal, lease_revocation
+from ._transport import Request, Transport
 
 
 class Renewed(Resource):
@@ -165,120 +147,3 @@ class Lease(Renewed):
 
     async def _release(self) -> None:
         await self._background.call(lease_revocation(self.id))
-
-
-class Lock(Renewed):
-    """A key that only one client at a time can create."""
-
-    fence: int  # the fencing token, which rises with each holder
-
-    def __init__(
-        self, transport: Transport, key: Key, ttl: int, wait: float | None, value: Value | None
-    ) -> None:
-        self._key, self._wait = key_bytes(key), wait
-        self._own_value = None if value is None else value_bytes(value)
-        super().__init__(transport, ttl, tablet_of(self._key))
-        self._store = Store(self._transport)
-        self._value = b""  # the value of the latest attempt
-        self._content_type: str | None = None  # unique to that attempt, if the value is not
-        self._may_exist = False  # true if an earlier attempt may have created the key
-        self._has_reached_cluster = False
-        self._waiter = Waiter(self._transport, self._key, ttl, _lock_value())
-
-    @property
-    def held(self) -> txn.Condition:
-        """The condition that this holder still has the lock."""
-        # Another cluster may have given the same revision to another holder.
-        is_replaced = self._transport.cluster.is_replaced
-        return txn.has_revision(self._key, _UNREACHED_REVISION if is_replaced else self.fence)
-
-    async def close(self) -> None:
-        """Releases the lock. If the cluster is unavailable, the lock is left to expire."""
-        await super().close()
-        await self._waiter.leave()
-
-    async def _open(self) -> None:
-        deadline = math.inf if self._wait is None else now() + self._wait
-        try:
-            if self._wait != 0 and not await self._outlast_outages(self._waiter.arrive, deadline):
-                await self._wait_for_turn(deadline)
-            while not await self._outlast_outages(self._try_to_acquire, deadline):
-                self._may_exist = False
-                await self._wait_for_turn(deadline)
-        except (Exception, asyncio.CancelledError):
-            await self.close()
-            raise
-
-    async def _outlast_outages(self, step: Callable[[], Awaitable[T]], deadline: float) -> T:
-        """Repeats the step while the cluster is unavailable, until the deadline."""
-        while True:
-            try:
-                result = await step()
-                self._has_reached_cluster = True
-                return result
-            except (Unavailable, OutcomeUnknown) as error:
-                # Later TLS failures may come from a single node, while the others are down.
-                is_misconfigured = error.code == "tls_failed" and not self._has_reached_cluster
-                if is_misconfigured or error.code in ("not_enabled", "closed") or now() >= deadline:
-                    raise
-            await asyncio.sleep(PAUSE_SECONDS)
-
-    async def _wait_for_turn(self, deadline: float) -> None:
-        if now() < deadline:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(None if deadline == math.inf else deadline - now()):
-                    return await self._outlast_outages(self._waiter.wait_for_turn, deadline)
-        raise Conflict("lock_held", f"the lock {self._key!r} has another holder")
-
-    async def _try_to_acquire(self) -> bool:
-        try:
-            await self._acquire()
-        except (ConditionFailed, NotFound):
-            return False
-        await self._waiter.leave()  # This can take longer than the lock's TTL.
-        if self._renewer and self.is_lost:
-            self._renewer.cancel()
-            self._renewer = None
-        return self._renewer is not None
-
-    async def _grant(self) -> None:
-        # The value is chosen only now, so that copies of a waiting process cannot adopt each
-        # other's key.
-        if not self._may_exist and self._own_value is None:
-            self._value = _lock_value()
-        elif not self._may_exist:
-            self._value = self._own_value or b""
-            self._content_type = f"text/plain; holder={os.urandom(16).hex()}"
-        try:
-            self.fence = await self._store.put(
-                self._key,
-                self._value,
-                ttl=self._ttl,
-                if_exists=False,
-                content_type=self._content_type,
-            )
-            self._may_exist = True  # A renewal may still fail before the lock is acquired.
-        except OutcomeUnknown:
-            self._may_exist = True
-            raise
-        except ConditionFailed:
-            item = await self._store.get_item(self._key) if self._may_exist else None
-            if item is None or not self._is_own(item):
-                raise
-            self.fence = item.revision
-            await self._renew(self._transport)
-
-    def _is_own(self, item: Item) -> bool:
-        return item.value == self._value and self._content_type in (None, item.content_type)
-
-    def _renewal(self) -> Request[int]:
-        return Request(
-            "renewal",
-            "POST",
-            key_target(self._key, op="touch", ttl=self._ttl),
-            member("revision", int),
-            headers={"If-Match": f'"{self.fence}"'},
-        )
-
-    async def _release(self) -> None:
-        await Store(self._background).delete(self._key, if_revision=self.fence)

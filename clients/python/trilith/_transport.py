@@ -64,6 +64,8 @@ class Request(Generic[T_co]):
     key: bytes | None = None  # the key whose leader is tried first
     may_use_follower: bool = False
     attempt_seconds: float | None = None
+    # The time for which the node may hold each attempt, in addition to all timeouts.
+    wait_seconds: float = 0
 
 
 def member(name: str, kind: Callable[..., T]) -> Callable[[Response], T]:
@@ -72,6 +74,11 @@ def member(name: str, kind: Callable[..., T]) -> Callable[[Response], T]:
 
 
 _CLUSTER_ID = Request("read", "GET", "/v1/tablets", member("cluster_id", str))
+
+
+def urgent_attempt_seconds(ttl: int) -> float:
+    """Returns the time for one attempt on which a lock or a lease with this TTL depends."""
+    return min(max(ttl / 6, _RENEWAL_SECONDS_MIN), ATTEMPT_SECONDS)
 
 
 def _is_transient(error: TrilithError) -> bool:
@@ -110,6 +117,7 @@ class Transport:
         self.endpoints = Endpoints(settings.endpoints)
         self._slots = Turns(CONCURRENCY_MAX)
         self._renewals = Renewals()
+        self._waits: set[int] = set()  # the ids of the requests that nodes may be holding
         self._latencies = Latencies()  # by the kind of request, and for renewals by tablet
         self._bound_cluster: Cluster | None = None
         self._is_background = False
@@ -156,6 +164,11 @@ class Transport:
         """True if a further read or write would have to wait for its turn."""
         return self._slots.is_full
 
+    @property
+    def has_many_waits(self) -> bool:
+        """True if as many requests wait at nodes as may read and write."""
+        return len(self._waits) >= CONCURRENCY_MAX
+
     async def has_shards(self) -> bool:
         """Returns whether the cluster has shards. The result is cached."""
         cluster = self.cluster
@@ -165,14 +178,10 @@ class Transport:
             )
         return cluster.has_shards
 
-    def forget_shards(self) -> None:
-        """Clears the cached result of has_shards(), because the cluster may have been replaced."""
-        self.cluster.has_shards = None
-
     async def renew(self, request: Request[int], ttl: int, tablet: int, deadline: float) -> float:
         """Renews something that expires at the deadline, and returns the time at which the request
         was first sent."""
-        request.attempt_seconds = min(max(ttl / 6, _RENEWAL_SECONDS_MIN), ATTEMPT_SECONDS)
+        request.attempt_seconds = urgent_attempt_seconds(ttl)
         async with self._renewals.turn(tablet, deadline) as has_waited:
             sent_at = now()
             # A renewal that delays no others has its chance until the deadline.
@@ -194,6 +203,12 @@ class Transport:
         transport.check_cluster()
         if request.kind == "stream":
             return await _Call(transport, request, deadline).run()
+        if request.wait_seconds:
+            self._waits.add(id(request))
+            try:
+                return await _Call(transport, request, deadline).run()
+            finally:
+                self._waits.discard(id(request))
         must_wait = self.is_busy
 
         def begin() -> Awaitable[T]:
@@ -402,9 +417,10 @@ class _Call(Generic[T]):
         connection = transport.take_connection(self._endpoint)  # This may abandon the sessions.
         if self._request.kind == "write" and not self._may_be_executed:
             self._write = transport.sessions.begin_write(self._write)
+        wait = self._request.wait_seconds
         try:
             return await transport.attempt(
-                connection, self._request, self._write, self._deadline, seconds
+                connection, self._request, self._write, self._deadline + wait, seconds + wait
             )
         except OutcomeUnknown:
             if self._write:
@@ -494,6 +510,8 @@ class _Call(Generic[T]):
             try:
                 return await self._attempt(endpoint, seconds)
             except TrilithError as error:
+                waited = min(now() - began, self._request.wait_seconds)
+                began, self._deadline = began + waited, self._deadline + waited
                 transport.check_usable()
                 transport.tracker.record_failure(transport.cluster, self._endpoint, endpoints.all())
                 transport.cluster.check()

@@ -2,7 +2,8 @@
 `trilith`."""
 
 from ._client import Client, connect
-from ._leases import Lease, Lock
+from ._leases import Lease
+from ._locks import Lock
 from ._mirror import Mirror
 from ._transact import Transaction
 from ._watches import Watch

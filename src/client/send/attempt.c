@@ -198,6 +198,7 @@ enum client_verdict client_attempt(struct trilith_client *client, const struct r
         if (verdict != CLIENT_FINAL) return verdict;
     }
 
+    limited.deadline_ms += limited.wait_ms;
     limited.headers = client_cluster_add_header(client, limited.headers);
     enum client_verdict verdict = client->node[0] != '\0'
                                       ? send_to_node(client, limited, response)

@@ -66,6 +66,17 @@ static bool is_retry_useless(const struct trilith_client *client,
            strcmp(response->code, "stale_sequence") == 0;
 }
 
+/* Takes the time for which a node may have held an attempt out of the request's timeout, and
+ * returns that time. */
+static uint64_t discount_wait(struct request *request, uint64_t asked_ms)
+{
+    uint64_t waited_ms = clock_monotonic_ms() - asked_ms;
+    if (waited_ms > request->wait_ms) waited_ms = request->wait_ms;
+    request->begin_ms += waited_ms;
+    request->deadline_ms += waited_ms;
+    return waited_ms;
+}
+
 enum trilith_status client_run(struct trilith_client *client, struct request *request,
                                struct trilith_response *response)
 {
@@ -85,6 +96,7 @@ enum trilith_status client_run(struct trilith_client *client, struct request *re
     for (uint32_t tried = 1;; tried++) {
         uint64_t asked_ms = clock_monotonic_ms();
         enum client_verdict verdict = client_attempt(client, request, response);
+        asked_ms += discount_wait(request, asked_ms);
         if (response->http_status != 0) client->on_waiting = NULL;
         if (client_record_tls(client, verdict)) {
             (void)snprintf(response->code, sizeof response->code, TRILITH_CODE_TLS_FAILED);

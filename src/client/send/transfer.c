@@ -219,7 +219,8 @@ static void set_request(struct trilith_client *client, const struct request *req
         /* Use a new connection, because libcurl resends a request if a reused one breaks. */
         (void)curl_easy_setopt(curl, CURLOPT_FRESH_CONNECT, 1L);
     } else if (request->stream == NULL && client_shares_count(client) > 1) {
-        client->idle_ms = (uint64_t)idle_timeout_s(client, request, left_ms) * 1000u;
+        client->idle_ms =
+            (uint64_t)idle_timeout_s(client, request, left_ms) * 1000u + request->wait_ms;
     }
     uint64_t routed_ms = request->is_routed ? client_routed_idle_s(client) * 1000u : 0;
     if (routed_ms != 0 && (client->idle_ms == 0 || client->idle_ms > routed_ms))

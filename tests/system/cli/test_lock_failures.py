@@ -13,8 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from lib.balancer import Balancer
-from lib.client_cluster import SLEEPER, ClientCluster, events_of, is_gone
+from lib.client_cluster import SLEEPER, ClientCluster, events_of, is_gone, queue_of
 from lib.cluster import program, run_trilith, wait_for
+from lib.old_version import PREVIOUS_RELEASE, build_old
 
 pytestmark = pytest.mark.slow
 
@@ -64,6 +65,28 @@ def test_watch_misses_no_change_when_nodes_fail(cluster):
 
 
 def test_lock_never_has_two_holders(cluster, seed):
+    check_one_holder(cluster, seed, [program("trilith")])
+
+
+@pytest.mark.tier(3)
+@pytest.mark.needs("history")
+@pytest.mark.parametrize("options", [(), ("--shards", "1")], ids=["plain", "shards"])
+def test_waiters_of_the_previous_release_share_the_order_and_the_lock(options, seed):
+    programs = [program("trilith"), os.path.join(build_old(PREVIOUS_RELEASE), "trilith")]
+    with ClientCluster(3, *options) as cluster:
+        cluster.run("put", "k", "")
+        waiters = []
+        for number in 0, 1, 1, 0, 0, 1, 0:
+            words = "lock", "k", "--ttl", "60", "--", "printenv", "TRILITH_FENCE"
+            waiters.append(cluster.spawn(programs[number], *words))
+            wait_for(lambda: len(queue_of(cluster, "k")) == len(waiters), 20, "the entry")
+        cluster.run("del", "k")
+        fences = [int(waiter.line(0)) for waiter in waiters]
+        assert fences == sorted(fences)
+        check_one_holder(cluster, seed, programs)
+
+
+def check_one_holder(cluster, seed, programs):
     """Checks that no two commands ever run under the same lock at once. Each command also takes a
     flock(1), which detects an overlap."""
     chance = random.Random(seed)
@@ -83,7 +106,9 @@ def test_lock_never_has_two_holders(cluster, seed):
         while not is_over.is_set():
             name = f"{number}-{time.monotonic_ns()}"
             words = ["lock", "the/lock", "--ttl", "2", "--", "sh", "-c", script, name]
-            holders[name] = cluster.start("-e", ",".join(endpoints), *words)
+            holders[name] = cluster.spawn(
+                programs[number % len(programs)], "-e", ",".join(endpoints), *words
+            )
             while holders[name].process.poll() is None and not is_over.wait(0.02):
                 pass
 

@@ -271,8 +271,8 @@ def test_hundred_waiters_need_few_log_entries(unused_cluster):
     expect_order(unused_cluster, "many", waiters)
     count = log_length(unused_cluster) - first
     print(f"locks: 100 waiters: {count} log entries", flush=True)
-    # Each client that waits for a lock needs six log entries, plus one lease renewal every 20 s.
-    assert count <= 900 + 100 * ((time.monotonic() - began) // 20)
+    # A waiter with a long TTL needs three or four log entries, plus one renewal every 20 s.
+    assert count <= 450 + 100 * ((time.monotonic() - began) // 20)
 
 
 def test_waiters_keep_their_order_when_others_leave(cluster):
@@ -340,10 +340,7 @@ def check_no_overtaking(cluster):
     waiter = enqueue(cluster, "loop")
     waiter.process.send_signal(signal.SIGSTOP)
     open(f"{cluster.dir}/go", "w").close()
-    shell.until(
-        lambda: pids_in_queue(cluster, "loop") == [waiter.process.pid, shell.process.pid],
-        "the shell to queue",
-    )
+    shell.until(lambda: pids_in_queue(cluster, "loop") == [shell.process.pid], "the shell to queue")
     waiter.process.send_signal(signal.SIGCONT)
     assert int(waiter.line(0)) < int(shell.line(1))
 

@@ -37,11 +37,16 @@ static const char *text_of(const json_t *row, const char *name)
     return json_string_value(json_object_get(row, name));
 }
 
+struct key {
+    char data[4096 + 1];
+    size_t bytes;
+};
+
 /* Converts a string or an array of numbers to bytes. */
-static struct client_kv_key key_of(const json_t *row, const char *name)
+static struct key key_of(const json_t *row, const char *name)
 {
     const json_t *json = json_object_get(row, name);
-    struct client_kv_key key = {.bytes = json_string_length(json)};
+    struct key key = {.bytes = json_string_length(json)};
     if (key.bytes > 0) memcpy(key.data, json_string_value(json), key.bytes);
     for (; key.bytes < json_array_size(json); key.bytes++) {
         key.data[key.bytes] = (char)json_integer_value(json_array_get(json, key.bytes));
@@ -79,24 +84,6 @@ static void scene_begin_row(struct scene *scene, const json_t *row)
         scene->servers[0].responses[i] = format_response(json_object_get(responses, name));
     }
     scene_begin(scene, 1, 60000);
-}
-
-Test(cases, queues)
-{
-    json_t *row;
-    for (size_t i = 0; (row = row_of("queues", i)) != NULL; i++) {
-        struct client_kv_key key = key_of(row, "key");
-        size_t padding = (size_t)json_integer_value(json_object_get(row, "padding"));
-        memset(key.data + key.bytes, 'x', padding);
-        key.bytes += padding;
-        bool has_shards = json_is_true(json_object_get(row, "shards"));
-        const char *suffix = json_string_value(json_object_get(row, "suffix"));
-        struct client_kv_key prefix = client_queue_prefix(key.data, key.bytes, has_shards);
-        cr_assert_eq(prefix.bytes, suffix != NULL ? key.bytes + strlen(suffix) : 0, "row %zu", i);
-        if (suffix == NULL) continue;
-        cr_assert_arr_eq(prefix.data, key.data, key.bytes);
-        cr_assert_str_eq(prefix.data + key.bytes, suffix);
-    }
 }
 
 /* Runs the events of a step. `began_ns` has the gets in flight at each node, the oldest first. */
@@ -173,12 +160,12 @@ Test(cases, tablets_escapes_etags_and_endpoints)
 {
     json_t *row;
     for (size_t i = 0; (row = row_of("tablets", i)) != NULL; i++) {
-        struct client_kv_key key = key_of(row, "key");
+        struct key key = key_of(row, "key");
         json_int_t tablet = json_integer_value(json_object_get(row, "tablet"));
         cr_assert_eq(client_tablet_of_key(key.data, key.bytes), tablet, "row %zu", i);
     }
     for (size_t i = 0; (row = row_of("escapes", i)) != NULL; i++) {
-        struct client_kv_key key = key_of(row, "bytes");
+        struct key key = key_of(row, "bytes");
         char *path = client_kv_path(key.data, key.bytes, "");
         const char *prefix =
             json_is_true(json_object_get(row, "in_query")) ? "/v1/kv/?key=" : "/v1/kv/";
@@ -205,7 +192,7 @@ Test(cases, json)
 {
     json_t *row;
     for (size_t i = 0; (row = row_of("json", i)) != NULL; i++) {
-        struct client_kv_key key = key_of(row, "bytes");
+        struct key key = key_of(row, "bytes");
         struct trilith_condition condition = {.kind = TRILITH_IF_VALUE};
         condition.key = condition.value = key.data;
         condition.key_bytes = condition.value_bytes = key.bytes;

@@ -874,62 +874,60 @@ Test(client, dangerous_arguments_are_refused_before_anything_is_sent)
     trilith_client_destroy(client);
 }
 
-Test(client, waiter_without_leases_checks_the_key_and_tries_after_a_delete, .timeout = 600)
+#define REFUSED RESPONSE("400", ERROR("bad_request"))
+#define HELD RESPONSE("409", ERROR("lock_held"))
+
+Test(client, waiter_at_an_older_node_watches_the_key_and_tries_again, .timeout = 600)
 {
     static struct scene scene = {
         .servers = {
-            {.responses = {RESPONSE("412", ""), RESPONSE("404", ERROR("no_route")),
-                           RESPONSE("200", QUIET("4")), RESPONSE("200", ""),
-                           RESPONSE("200", QUIET("4") EVENT("5", "put") EVENT("6", "delete")),
-                           REVISION("201", "7", "")},
-             .responses_count = 6}}};
+            {.responses = {REFUSED, RESPONSE("412", ""), RESPONSE("200", QUIET("4")),
+                           RESPONSE("200", ""), RESPONSE("200", QUIET("4") EVENT("6", "delete")),
+                           REFUSED, REVISION("201", "7", ""), REFUSED, RESPONSE("200", "")},
+             .responses_count = 9}}};
     struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600};
     scene_begin(&scene, 1, 60000);
     cr_assert_eq(trilith_lock_acquire(scene.client, &lock, true, &scene.response), TRILITH_OK);
-    scene_end(&scene);
     cr_assert_eq(lock.fence, 7);
+    trilith_response_clear(&scene.response);
+    cr_assert_eq(trilith_lock_release(scene.client, &lock, &scene.response), TRILITH_OK);
+    scene_end(&scene);
     expect_request(&scene.servers[0], 3, "GET /v1/kv/k ");
     expect_request(&scene.servers[0], 4, "since=4 ");
-    expect_request(&scene.servers[0], 5, "PUT /v1/kv/k?ttl=600 ");
-    expect_request(&scene.servers[0], 5, "If-None-Match: *");
-    expect_request(&scene.servers[0], 0, "Trilith-Sequence: 1\r");
-    expect_request(&scene.servers[0], 5, "Trilith-Sequence: 3\r");
+    expect_request(&scene.servers[0], 6, "PUT /v1/kv/k?ttl=600 ");
+    expect_request(&scene.servers[0], 6, "If-None-Match: *");
+    expect_request(&scene.servers[0], 8, "DELETE /v1/kv/k ");
 }
 
-#define LEASE RESPONSE("200", "{\"lease\":\"8\",\"ttl\":600}")
-#define ENTRY(lease, revision) \
-    "{\"key\":\"k~waiter~" lease "\",\"lease\":\"" lease "\",\"revision\":" revision "}"
-#define PAGE(items, next) RESPONSE("200", "{\"count\":1,\"items\":[" items "],\"next\":" next "}")
-
-/* A client that waits for a lock loses the response to the PUT of its queue entry. The client ahead
- * of it leaves the queue before a new watch is open. */
-Test(client, waiter_keeps_its_place_after_an_outage_and_after_compacted, .timeout = 600)
+Test(client, waiter_keeps_its_id_in_an_outage_and_replaces_it_with_the_lock, .timeout = 600)
 {
     static struct scene scene = {
-        .servers = {{.responses = {RESPONSE("412", ""), LEASE, NULL, REVISION("412", "4", ""),
-                                   RESPONSE("200", QUIET("5")),
-                                   PAGE(ENTRY("5", "5") "," ENTRY("6", "3"), "\"k~waiter~6\""),
-                                   PAGE(ENTRY("7", "2") "," ENTRY("8", "4"), "null"),
-                                   RESPONSE("410", ERROR("compacted")),
-                                   PAGE(ENTRY("6", "3") "," ENTRY("8", "4"), "null"),
-                                   RESPONSE("200", QUIET("20")),
-                                   PAGE(ENTRY("5", "5") "," ENTRY("8", "4"), "null"),
-                                   RESPONSE("404", ""), REVISION("201", "21", ""), LEASE},
-                     .responses_count = 14}}};
+        .servers = {{.responses = {HELD, RESPONSE("200", ""), NULL, REVISION("200", "7", ""),
+                                   REVISION("200", "9", "")},
+                     .responses_count = 5}}};
     struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600};
     scene_begin(&scene, 1, 60000);
     trilith_client_set_single_attempt(scene.client);
-    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, true, &scene.response),
-                 TRILITH_UNAVAILABLE);
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, true, &scene.response), TRILITH_UNKNOWN);
     trilith_response_clear(&scene.response);
+    char query[128];
+    snprintf(query, sizeof query, "?op=lock&ttl=600&holder=%.32s&wait=20000ms ",
+             strrchr(lock.value, ' ') + 1);
     cr_assert_eq(trilith_lock_acquire(scene.client, &lock, true, &scene.response), TRILITH_OK);
-    cr_assert_eq(lock.fence, 21);
-    expect_request(&scene.servers[0], 1, "POST /v1/leases?ttl=60 ");
-    expect_request(&scene.servers[0], 3, "PUT /v1/kv/k~waiter~8?lease=8 ");
-    expect_request(&scene.servers[0], 6, "after=k~waiter~6&");
-    expect_request(&scene.servers[0], 7, "key=k~waiter~6&keys_only=1&since=5 ");
-    expect_request(&scene.servers[0], 9, "key=k~waiter~6&keys_only=1 ");
-    expect_request(&scene.servers[0], 13, "DELETE /v1/leases/8 ");
+    scene_end(&scene);
+    cr_assert_eq(lock.fence, 9);
+    expect_request(&scene.servers[0], 0, query);
+    expect_request(&scene.servers[0], 3, query);
+    expect_request(&scene.servers[0], 4, "If-Match: \"7\"");
+}
+
+Test(client, time_in_the_queue_does_not_count_toward_the_timeout, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {REVISION("201", "7", "")}, .responses_count = 1, .delay_s = 2}}};
+    struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600};
+    scene_begin(&scene, 1, 1000);
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, true, &scene.response), TRILITH_OK);
     scene_end(&scene);
 }
 
@@ -962,7 +960,9 @@ Test(client, lock_whose_grant_was_lost_is_recognized_and_renewed, .timeout = 600
     cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.response),
                  TRILITH_UNKNOWN);
     trilith_response_clear(&scene.response);
-    snprintf(found, sizeof found, REVISION("200", "7", "%s"), lock.value);
+    snprintf(found, sizeof found,
+             HEAD("200") "ETag: \"7\"\r\nContent-Type: text/plain; holder=%.32s\r\n\r\n",
+             strrchr(lock.value, ' ') + 1);
     cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.response), TRILITH_OK);
     scene_end(&scene);
     cr_assert_eq(lock.fence, 7);
