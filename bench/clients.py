@@ -57,7 +57,6 @@ BLANKS = {
     "copy": ("c", "http"),
     "transact": ("cli", "c", "http"),
     "watch": ("cli",),
-    "lock": ("http",),
 }
 
 

@@ -5,6 +5,7 @@ import http.client
 import json
 import ssl
 import urllib.parse
+import uuid
 from pathlib import Path
 from typing import Any
 
@@ -73,6 +74,12 @@ class Plain(Connection):
             count += len([self.decode(event) for event in json.loads(next(response))["events"]])
         self.close()
         return count
+
+    def lock(self, task: Task) -> int:
+        path = f"/v1/kv/{task.key}?holder={uuid.uuid4()}"
+        json.load(self.send("POST", f"{path}&op=lock&ttl=10&wait=60"))
+        json.load(self.send("POST", f"{path}&op=unlock"))
+        return 1
 
 
 class Gateway(Connection):

@@ -7,7 +7,7 @@
 #include "replay_taint.h"
 
 #include "trilith/wire/txn.h"
-#include "trilith/wire/waiters.h"
+#include "trilith/kv/waiters.h"
 
 /* The way in which a command uses a row. */
 enum use { USE_READ, USE_COMPARE_REVISION, USE_WRITE };

@@ -286,8 +286,8 @@ static bool on_line(void *context, const struct trilith_watch_line *line)
 }
 
 /* Tries to create the lock's key, and otherwise waits until that is absent or has changed. */
-static enum trilith_status take_turn_without_queue(struct waiter *waiter,
-                                                   struct trilith_response *response)
+static enum trilith_status await_turn_without_queue(struct waiter *waiter,
+                                                    struct trilith_response *response)
 {
     struct trilith_client *client = waiter->client;
     enum trilith_status status =
@@ -316,7 +316,7 @@ static enum trilith_status take_turn_without_queue(struct waiter *waiter,
 
 /* Waits at a node for a third of the TTL, so that the lock is fresh enough if the request gets it.
  * Returns TRILITH_CONDITION_FAILED if the caller has to wait further. */
-static enum trilith_status take_turn(struct waiter *waiter, struct trilith_response *response)
+static enum trilith_status await_turn(struct waiter *waiter, struct trilith_response *response)
 {
     struct trilith_client *client = waiter->client;
     struct trilith_lock *lock = waiter->lock;
@@ -344,7 +344,7 @@ static enum trilith_status take_turn(struct waiter *waiter, struct trilith_respo
     if (has_no_queue(response)) {
         if (!may_exist) lock->value[0] = '\0';
         trilith_response_clear(response);
-        return take_turn_without_queue(waiter, response);
+        return await_turn_without_queue(waiter, response);
     }
     if (status != TRILITH_OK) return status;
 
@@ -392,7 +392,7 @@ static enum trilith_status wait_for_lock(struct waiter *waiter, char cluster[TRI
     enum trilith_status status;
     do {
         trilith_response_clear(response);
-        status = take_turn(waiter, response);
+        status = await_turn(waiter, response);
         if (status == TRILITH_OK) return status;
         if (cluster[0] == '\0') memcpy(cluster, client_cluster_of(client), TRILITH_CLUSTER_BYTES);
         if (has_left(client, cluster)) return TRILITH_CONDITION_FAILED;

@@ -7,7 +7,7 @@
 #include "trilith/kv/kv_effect.h"
 
 #include "kv_internal.h"
-#include "trilith/wire/waiters.h"
+#include "trilith/kv/waiters.h"
 
 /* What a version needs beside its key and value: two rows' headers, and its entry in the index. */
 constexpr uint64_t VERSION_BYTES = 2 * ROW_HEADER_BYTES + 64 + AUTHOR_BYTES_MAX;

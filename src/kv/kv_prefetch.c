@@ -4,7 +4,7 @@
 
 #include "kv_internal.h"
 #include "trilith/wire/snapshot_chunk.h"
-#include "trilith/wire/waiters.h"
+#include "trilith/kv/waiters.h"
 
 #define COMPARED_VALUES_MAX 8u /* more of them may be too large for the loop thread to wait for */
 #define QUEUE_STEP 64u         /* the least number of queue items that are added at once */

@@ -16,7 +16,7 @@
 
 #include "kv_internal.h"
 
-#include "trilith/wire/waiters.h"
+#include "trilith/kv/waiters.h"
 
 struct waiter {
     struct bytes key;  /* borrowed until kv_table_end() */
@@ -116,8 +116,8 @@ static enum tl_err walk(struct survey *survey, struct bytes start, bool wants_ma
     return err != TL_OK ? err : survey->err;
 }
 
-/* Reads the queue. Each hand-over leaves a deleted entry in the memtable, so the walk of the managed
- * entries begins where the last one has found the first of them. */
+/* Reads the queue. Each hand-over leaves a deleted entry in the memtable, so the walk of the
+ * managed entries begins where the last one has found the first of them. */
 static enum tl_err read_queue(struct survey *survey)
 {
     struct waiters *names = &survey->names;

@@ -6,7 +6,6 @@
 #include "trilith/wire/formats.h"
 #include "trilith/wire/restore.h"
 #include "trilith/wire/versions.h"
-#include "trilith/wire/waiters.h"
 
 #define TYPE_AT 1u /* offset in the payload, like the other *_AT constants */
 #define FLAGS_AT 3u

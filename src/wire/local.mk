@@ -7,7 +7,6 @@ libwire_a_SOURCES = src/wire/attempt.c include/trilith/wire/attempt.h \
     src/wire/placement.c src/wire/raft_message.c src/wire/row.c src/wire/snapshot_chunk.c \
     src/wire/inquiry.c include/trilith/wire/inquiry.h \
     src/wire/lease.c include/trilith/wire/lease.h \
-    src/wire/waiters.c include/trilith/wire/waiters.h \
     src/wire/versions.c include/trilith/wire/versions.h \
     src/wire/event.c include/trilith/wire/event.h src/wire/token.c include/trilith/wire/token.h \
     src/wire/log_page.c include/trilith/wire/log_page.h \

@@ -12,7 +12,7 @@
 
 #include "trilith/wire/formats.h"
 #include "trilith/wire/restore.h"
-#include "trilith/wire/waiters.h"
+#include "trilith/kv/waiters.h"
 
 /* A run ends when it has exceeded one of these limits. */
 #define RUN_ENTRIES_MAX 4000u

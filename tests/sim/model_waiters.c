@@ -7,7 +7,7 @@
 #include <stdio.h>
 
 #include "trilith/wire/tablet.h"
-#include "trilith/wire/waiters.h"
+#include "trilith/kv/waiters.h"
 
 struct entry {
     struct bytes key;

@@ -42,6 +42,21 @@ enum deletion_extent {
     DELETION_LARGE = 3, /* like DELETION_WHOLE, but the events need not fit into one message */
 };
 
+#define LOCK_VALUE_BYTES_MAX 4096u /* the largest value of a COMMAND_LOCK */
+
+/* The bits of command.lock_flags. */
+enum lock_flag {
+    LOCK_HAS_SHARDS = 1, /* the entries and their leases must belong to the tablet of the key */
+    LOCK_MAY_WAIT = 2,   /* a COMMAND_LOCK that cannot take the lock joins the queue */
+};
+
+/* Where a COMMAND_LOCK that has not taken the lock has left its client. */
+enum waiter_place {
+    PLACE_NONE = 0,
+    PLACE_NEW = 1,  /* the command has created the entry */
+    PLACE_KEPT = 2, /* the command has renewed the entry of an earlier command */
+};
+
 struct command {
     enum command_type type;
     /* The format version whose rules apply to the command, or 0 below FORMATS_AUTHORS. With 0,
@@ -73,7 +88,7 @@ struct command {
         uint64_t checkpoint_id;    /* HOLD, RELEASE */
         uint64_t items_max;        /* SWEEP: at most SWEEP_ITEMS_MAX */
         uint64_t is_read_only;     /* READ_ONLY: 0 or 1 */
-        uint64_t lock_flags;       /* LOCK, UNLOCK: bits of enum lock_flag (waiters.h) */
+        uint64_t lock_flags;       /* LOCK, UNLOCK: bits of enum lock_flag */
         uint64_t raw_operand;      /* any of these, for code that only encodes or compares it */
     };
     uint64_t origin;          /* raft_id of the node that received the request */

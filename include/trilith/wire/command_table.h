@@ -150,7 +150,7 @@ enum command_flag {
       CMD_HAS_VALUE | CMD_PASSES_FULL | CMD_PASSES_HOLD | CMD_STATE_ONLY)                          \
                                                                                                    \
     /* Takes the lock `key` for the holder that content_type names, or else lets the holder wait   \
-     * (waiters.h). If the holder has the lock or a place already, the command renews that. */     \
+     * (kv/waiters.h). If the holder has the lock or a place already, the command renews that. */  \
     X(COMMAND_LOCK, 29, "lock", CMD_CLASS_KEY, 10, CMD_HAS_VALUE | CMD_READS_RANGE)                \
                                                                                                    \
     /* Releases the lock with condition_revision, or ends the lock or the place of the holder that \

@@ -5,12 +5,12 @@
  *        +------------------+-------------------------+
  *         a renewal is due, or an event leaves the state of the queue in doubt
  *
- * The place in the queue is a part of the replicated state (kv_waiters.c). It therefore outlives the
- * request, and the client can continue to wait on any node. A missed event delays a waiter only
+ * The place in the queue is a part of the replicated state (kv_waiters.c). It therefore outlives
+ * the request, and the client can continue to wait on any node. A missed event delays a waiter only
  * until its next renewal.
  *
- * Each request executes a COMMAND_LOCK before it can see a hand-over. So the lock's TTL begins after
- * the client has sent the request, however long earlier requests have waited.
+ * Each request executes a COMMAND_LOCK before it can see a hand-over. So the lock's TTL begins
+ * after the client has sent the request, however long earlier requests have waited.
  */
 
 #include "kv.h"
@@ -19,7 +19,7 @@
 
 #include "trilith/base/alloc.h"
 #include "trilith/base/duration.h"
-#include "trilith/wire/waiters.h"
+#include "trilith/kv/waiters.h"
 
 #define HOLDER_TYPE "text/plain; holder=" /* the content type of a lock, before the holder's id */
 #define HOLDER_BYTES_MIN 16u

@@ -4,7 +4,7 @@
 
 #include "kv_fixture.h"
 #include "tests/lib/unit.h"
-#include "trilith/wire/waiters.h"
+#include "trilith/kv/waiters.h"
 
 /* One second of a TTL in microseconds. TTLs are extended by 1/64 in case a clock runs fast. */
 constexpr uint64_t SECOND_US = 1'015'625;

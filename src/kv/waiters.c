@@ -1,6 +1,6 @@
 /* waiters.c - the names of the entries in the queue of a lock: src/wire/FORMAT.md 21. */
 
-#include "trilith/wire/waiters.h"
+#include "trilith/kv/waiters.h"
 
 #include "trilith/wire/lease.h"
 #include "trilith/wire/tablet.h"

@@ -10,25 +10,11 @@
 #ifndef TL_WAITERS_H
 #define TL_WAITERS_H
 
-#include "trilith/wire/row.h"
+#include "trilith/wire/command.h"
 
 /* These numbers are part of the format. */
-#define LOCK_VALUE_BYTES_MAX 4096u
 #define LOCK_WAITERS_MAX 1024u /* the entries that commands create for one lock */
 #define WAITER_TTL_S_MAX 60u   /* the longest time for which a dead waiter delays the others */
-
-/* The bits of command.lock_flags. */
-enum lock_flag {
-    LOCK_HAS_SHARDS = 1, /* the entries and their leases must belong to the tablet of the key */
-    LOCK_MAY_WAIT = 2,   /* a COMMAND_LOCK that cannot take the lock joins the queue */
-};
-
-/* Where a COMMAND_LOCK that has not taken the lock has left its client. */
-enum waiter_place {
-    PLACE_NONE = 0,
-    PLACE_NEW = 1,  /* the command has created the entry */
-    PLACE_KEPT = 2, /* the command has renewed the entry of an earlier command */
-};
 
 /* The names of the entries of one lock. */
 struct waiters {
