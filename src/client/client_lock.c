@@ -366,8 +366,10 @@ static bool has_passed(void *context)
 
 /* Leaves the queue, or releases a lock that was handed over meanwhile, even if the client is
  * stopped. Returns whether a node has done so. */
-static bool leave(struct trilith_client *client, struct trilith_lock *lock)
+static bool leave(const struct waiter *waiter)
 {
+    struct trilith_client *client = waiter->client;
+    struct trilith_lock *lock = waiter->lock;
     if (lock->value[0] == '\0') return false;
     char query[64];
     (void)snprintf(query, sizeof query, "?op=unlock&holder=%.32s", holder_of(lock));
@@ -376,9 +378,10 @@ static bool leave(struct trilith_client *client, struct trilith_lock *lock)
     struct trilith_response response;
     enum trilith_status status = send_unlock(client, lock, query, NULL, &response);
     trilith_response_clear(&response);
+    bool has_ended = status == TRILITH_OK || status == TRILITH_NOT_FOUND;
+    if (has_ended && !waiter->has_seen_holder) (void)find_holder(waiter);
     (void)client_swap_stop(client, stop);
 
-    bool has_ended = status == TRILITH_OK || status == TRILITH_NOT_FOUND;
     if (has_ended) lock->value[0] = '\0';
     return has_ended;
 }
@@ -400,7 +403,7 @@ static enum trilith_status wait_for_lock(struct waiter *waiter, char cluster[TRI
 
     /* During an outage the place is kept for the caller's next call. */
     if (!client_is_stopped(client)) return status;
-    bool is_held = leave(client, waiter->lock) || waiter->has_seen_holder;
+    bool is_held = leave(waiter) || waiter->has_seen_holder;
     return is_held ? TRILITH_CONDITION_FAILED : status;
 }
 

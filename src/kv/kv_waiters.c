@@ -253,6 +253,10 @@ static enum tl_err do_lock(struct survey *survey, struct kv_result *result)
         return TL_OK;
     }
 
+    result->status = KV_CONDITION_FAILED;
+    result->place = PLACE_NONE;
+    if (!has_entry && (command->lock_flags & LOCK_NEEDS_PLACE) != 0) return TL_OK;
+
     if (!survey->lock.exists && !survey->previous.row.exists) {
         if (has_entry) err = remove_waiter(apply, &survey->own);
         if (err != TL_OK) return err;
@@ -267,8 +271,6 @@ static enum tl_err do_lock(struct survey *survey, struct kv_result *result)
     if (!survey->lock.exists) err = maybe_hand_over(survey, &is_handed_over);
     if (err != TL_OK) return err;
 
-    result->status = KV_CONDITION_FAILED;
-    result->place = PLACE_NONE;
     if (is_handed_over) result->revision = apply->revision;
     if (!is_handed_over || revision_of(&survey->previous) != revision_of(&survey->first))
         result->lease_id = survey->previous.row.header.expiry.lease;

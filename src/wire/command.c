@@ -279,7 +279,7 @@ static bool body_is_valid(const struct command *command)
     case COMMAND_LOCK:
         return command->condition == CONDITION_NONE && command->content_type.count > 0 &&
                command->value.count <= LOCK_VALUE_BYTES_MAX &&
-               command->lock_flags <= (LOCK_HAS_SHARDS | LOCK_MAY_WAIT);
+               command->lock_flags <= (LOCK_HAS_SHARDS | LOCK_MAY_WAIT | LOCK_NEEDS_PLACE);
     case COMMAND_UNLOCK:
         return command->lock_flags <= LOCK_HAS_SHARDS &&
                command->condition ==

@@ -457,6 +457,7 @@ static void fill_lock(struct generator *gen, struct command *command)
     command->ttl_s = any_ttl(TTL_S_MAX);
     command->value = hold(gen, value_create(FORM_BYTES, any_size(LOCK_VALUE_BYTES_MAX)));
     if (!one_in(6)) command->lock_flags |= LOCK_MAY_WAIT;
+    if (one_in(6)) command->lock_flags |= LOCK_NEEDS_PLACE;
 }
 
 /* ---- restores ---- */

@@ -187,6 +187,10 @@ static struct kv_result run_lock(struct queue *queue)
     if (queue->model->is_read_only && !queue->command->is_tentative && !is_renewal)
         return (struct kv_result){.status = KV_READ_ONLY, .results = queue->model->message};
 
+    if (!own->row.exists && (queue->command->lock_flags & LOCK_NEEDS_PLACE) != 0) {
+        return (struct kv_result){.status = KV_CONDITION_FAILED,
+                                  .revision = queue->lock.header.revision};
+    }
     if (!queue->lock.exists && !queue->previous.row.exists) {
         if (own->row.exists) remove_entry(queue, own);
         struct command put = *queue->command;

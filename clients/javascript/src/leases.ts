@@ -126,7 +126,7 @@ abstract class Renewable {
     const ttlMs = this.ttl * 1000;
     while (this.held) {
       clearTimeout(this.#timer);
-      this.#timer = setTimeout(() => this.#lose("was not renewed within its TTL"), ttlMs - this.#ageMs());
+      this.#timer = setTimeout(() => this.#lose("was not renewed within its TTL"), Math.max(ttlMs - this.#ageMs(), 0));
       await pause(ttlMs / 3 - this.#ageMs(), this.signal);
       let sentAt = 0;
       const onTurn = () => (sentAt = performance.now());

@@ -46,8 +46,9 @@ enum deletion_extent {
 
 /* The bits of command.lock_flags. */
 enum lock_flag {
-    LOCK_HAS_SHARDS = 1, /* the entries and their leases must belong to the tablet of the key */
-    LOCK_MAY_WAIT = 2,   /* a COMMAND_LOCK that cannot take the lock joins the queue */
+    LOCK_HAS_SHARDS = 1,  /* the entries and their leases must belong to the tablet of the key */
+    LOCK_MAY_WAIT = 2,    /* a COMMAND_LOCK that cannot take the lock joins the queue */
+    LOCK_NEEDS_PLACE = 4, /* a COMMAND_LOCK does nothing if its holder has left the queue */
 };
 
 /* Where a COMMAND_LOCK that has not taken the lock has left its client. */

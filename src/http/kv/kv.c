@@ -28,7 +28,7 @@ static void add_outcome(struct text *text, const struct exchange *exchange,
     json_write_bool(text, "replaced", result->status == KV_REPLACED);
 }
 
-static void on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
+void kv_on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
 {
     if (!exchange_expect_ok(exchange, err)) return;
     if (result->status == KV_CONDITION_FAILED) {
@@ -91,7 +91,7 @@ static void on_kept(struct exchange *exchange, enum tl_err err, const struct kv_
             .status = only.status, .revision = only.revision, .version = only.version};
     }
     exchange->command_type = COMMAND_PUT;
-    on_written(exchange, TL_OK, &put);
+    kv_on_written(exchange, TL_OK, &put);
 }
 
 /* Encodes the put and the request's condition as a transaction. Returns NULL if it is too large. */
@@ -226,7 +226,7 @@ static void serve_key_put(struct exchange *exchange)
     } else if (keeps_expiry) {
         write_keeping(exchange, &command);
     } else {
-        exchange_write(exchange, &command, on_written);
+        exchange_write(exchange, &command, kv_on_written);
     }
 }
 
@@ -235,7 +235,7 @@ static void serve_key_delete(struct exchange *exchange)
     struct params params;
     struct command command = {.type = COMMAND_DELETE};
     if (!parse_request(exchange, &params, NULL)) return;
-    exchange_write(exchange, &command, on_written);
+    exchange_write(exchange, &command, kv_on_written);
 }
 
 /* Parses the operation of a POST into `command`. Returns why it is refused, or REFUSAL_NONE. */
@@ -280,9 +280,9 @@ static void serve_post(struct exchange *exchange)
     } else if (command.type == COMMAND_LOCK) {
         lock_serve(exchange, command, &params.all[PARAM_HOLDER], &params.all[PARAM_WAIT]);
     } else if (command.type == COMMAND_UNLOCK) {
-        unlock_serve(exchange, command, &params.all[PARAM_HOLDER], on_written);
+        unlock_serve(exchange, command, &params.all[PARAM_HOLDER]);
     } else if (!command_has_flag(command.type, CMD_HAS_VALUE) || set_value(exchange, &command)) {
-        exchange_write(exchange, &command, on_written);
+        exchange_write(exchange, &command, kv_on_written);
     }
 }
 

@@ -29,10 +29,12 @@ void versions_key_serve(struct exchange *exchange);
 void lock_serve(struct exchange *exchange, struct command command, const struct query_param *holder,
                 const struct query_param *wait);
 void unlock_serve(struct exchange *exchange, struct command command,
-                  const struct query_param *holder, exchange_on_written on_unlocked);
+                  const struct query_param *holder);
 /* Ends the requests that wait for a lock, whose clients keep their places. */
 void lock_waiters_stop(struct http_server *server);
 
+/* Responds to a write of one key. */
+void kv_on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result);
 /* Responds to a GET of a value. */
 void kv_respond_row(struct exchange *exchange, const struct row_view *row);
 /* Serves a page of the indexes of versions, like a scan. */

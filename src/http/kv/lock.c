@@ -225,13 +225,20 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     bool is_held = result->status == KV_CONDITION_FAILED;
     waiter->is_creator |= is_held ? result->place == PLACE_NEW : result->status == KV_CREATED;
 
+    /* A request must not join again after op=unlock has ended its wait. */
+    uint64_t *flags = &waiter->command.lock_flags;
+    bool has_place = is_held && result->place != PLACE_NONE;
+    bool has_lost_place = !has_place && (*flags & LOCK_NEEDS_PLACE) != 0;
+    if (has_place) *flags |= LOCK_NEEDS_PLACE;
+
     if (result->status == KV_CREATED || result->status == KV_REPLACED) {
         respond_acquired(waiter, result->revision, result->version);
     } else if (!is_held) {
         respond_failure(exchange, failure_of_result(exchange, result));
     } else if (exchange->server->state != SERVER_OPEN) {
         respond_failure(exchange, failure_of_err(TL_ERR_STOPPING));
-    } else if (exchange->is_client_gone || clock_boottime_ns() >= waiter->end_ns) {
+    } else if (has_lost_place || exchange->is_client_gone ||
+               clock_boottime_ns() >= waiter->end_ns) {
         respond_refusal(exchange, REFUSAL_LOCK_HELD);
     } else {
         start_waiting(waiter, result);
@@ -295,7 +302,9 @@ void lock_serve(struct exchange *exchange, struct command command, const struct 
     }
     if (wait->is_present &&
         (!duration_parse_s_as_ms(wait->value, &wait_ms) || wait_ms > LOCK_WAIT_S_MAX * 1000)) {
-        respond_failure(exchange, exchange_wrong_param(exchange, wait->name, "0 to 86400 seconds"));
+        respond_failure(exchange,
+                        exchange_wrong_param(exchange, wait->name,
+                                             "at most a day, in whole seconds or as in 500ms"));
         return;
     }
 
@@ -323,8 +332,17 @@ void lock_serve(struct exchange *exchange, struct command command, const struct 
     exchange_write(exchange, &waiter->command, on_written);
 }
 
+static void on_unlocked(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
+{
+    if (err == TL_OK && result->status == KV_NOT_FOUND) {
+        respond_refusal(exchange, REFUSAL_NO_HOLDER);
+    } else {
+        kv_on_written(exchange, err, result);
+    }
+}
+
 void unlock_serve(struct exchange *exchange, struct command command,
-                  const struct query_param *holder, exchange_on_written on_unlocked)
+                  const struct query_param *holder)
 {
     enum command_condition wanted = holder->is_present ? CONDITION_NONE : CONDITION_REVISION;
     if (command.is_timed || exchange->options.condition != wanted ||

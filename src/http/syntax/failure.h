@@ -144,11 +144,12 @@ struct failure {
       "op must be append, incr, touch, lock or unlock; by must be an integer, and requires "       \
       "op=incr")                                                                                   \
     X(REFUSAL_LOCK, 400, "bad_request",                                                            \
-      "a lock is taken with op=lock, ttl, holder and optionally wait, and without a condition")    \
+      "op=lock needs both ttl and holder, and allows no condition; holder and wait need op=lock")  \
     X(REFUSAL_UNLOCK, 400, "bad_request",                                                          \
       "op=unlock needs either holder or If-Match with a revision, and takes no other argument")    \
     X(REFUSAL_HOLDER, 400, "bad_request",                                                          \
       "holder must be a random id, such as a UUID, of 16 to 64 letters, digits, - and _")          \
+    X(REFUSAL_NO_HOLDER, 404, "not_found", "this holder has neither the lock nor a place")         \
     X(REFUSAL_LOCK_VALUE, 413, "value_too_large", "the value of op=lock is larger than 4 KiB")     \
     X(REFUSAL_LOCK_HELD, 409, "lock_held",                                                         \
       "another client holds the lock or is ahead; after a wait, repeat the request to keep your "  \

@@ -97,6 +97,17 @@ def test_waiters_go_on_when_others_leave_or_expire(cluster, pool):
     assert response.result(timeout=15).status == 201
 
 
+def test_a_request_whose_holder_has_left_does_not_get_the_lock(cluster, pool):
+    holder, waiter = (Client(node, "left") for node in cluster.nodes[:2])
+    holder.lock()
+    response = waiter.enqueue(pool)
+    waiter.unlock()
+    assert "neither the lock nor a place" in waiter.unlock().json()["error"]["message"]
+    holder.unlock()
+    assert code_of(response.result()) == (409, "lock_held")
+    assert not list(holder.node.rows("left"))
+
+
 def test_node_renews_the_place_of_a_request_until_its_client_disconnects(cluster):
     holder, waiter = Client(cluster.nodes[0], "renewed"), Client(cluster.nodes[1], "renewed", ttl=2)
     holder.lock()
@@ -131,7 +142,7 @@ HOLDER = "holder=0123456789abcdef"
         ("op=lock&ttl=5", "", 400, "holder"),
         ("op=lock&ttl=5&holder=web1", "", 400, "random id"),
         (f"op=lock&ttl=5&{HOLDER}%0d%0a", "", 400, "random id"),
-        (f"op=lock&ttl=5&{HOLDER}&wait=2d", "", 400, "86400"),
+        (f"op=lock&ttl=5&{HOLDER}&wait=2d", "", 400, "a day"),
         (f"op=lock&ttl=5&{HOLDER}&wait=-1", "", 400, "wait"),
         (f"op=lock&ttl=5&{HOLDER}", "x" * 4097, 413, "4 KiB"),
         ("op=unlock", "", 400, "If-Match"),

@@ -99,6 +99,7 @@ def test_timeout_0_tries_the_lock_once(cluster):
 
 def test_waiter_says_that_the_key_never_expires(cluster):
     cluster.run("put", "data", "v")
+    cluster.run("lock", "data", "--timeout", "1", "--", "true", code=4, message="without a TTL")
     waiter = cluster.start("lock", "data", "--", "true")
     waiter.until(lambda: waiter.errors, "the message")
     cluster.run("del", "data")
