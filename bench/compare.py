@@ -23,7 +23,8 @@ needs --value-bytes 128 or less).
 
 All servers run all the time, and one side is under load at a time. Reads are linearizable. "CPU" is
 the processor time of all processes of a side for one request, in us: it depends less on the rest of
-the machine than the rate does.
+the machine than the rate does. "leader" is the part of that time in the main thread of Trilith's
+leader, or in all threads of etcd's leader or of Redis.
 
 With --disk, each node has a disk with limits of IOPS and bandwidth, which needs root. A second table
 then shows the I/O of a node, and the failed requests and new terms of all rounds.
@@ -55,6 +56,7 @@ import sys
 import tempfile
 import time
 import urllib.request
+from collections.abc import Callable
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
 from lib import reaper, volumes
@@ -142,10 +144,18 @@ def shards_of(options):
     return parser.parse_known_args(options)[0].shards
 
 
+def main_thread_cpu_us(pid: int) -> float:
+    with open(f"/proc/{pid}/task/{pid}/schedstat") as file:
+        return int(file.read().split()[0]) / 1000
+
+
 class Trilith:
     family = "kv"
 
     options = ()  # additional options for trilith-bench
+
+    # One thread serves all requests of a node, so that thread limits the rate on a large machine.
+    serving_cpu_us = staticmethod(main_thread_cpu_us)
 
     def __init__(self, build, options, machines=LOOPBACK, count=3, secured=False):
         self.shards = shards_of(options)
@@ -231,6 +241,10 @@ class Other:
     are stopped together."""
 
     options = ()
+
+    @staticmethod
+    def serving_cpu_us(pid: int) -> float:
+        return cpu_us([pid])
 
     def __init__(self, disks):
         self.disks = disks
@@ -405,6 +419,13 @@ def target_options(side, at_follower):
     return "--no-routing", "--targets", follower
 
 
+def leader_meter(side: Trilith | Other) -> Callable[[], float]:
+    """Returns a function that tells how much CPU time the present leader has used since now."""
+    pid = side.processes[side.addresses.index(side.leader())].pid
+    before_us = side.serving_cpu_us(pid)
+    return lambda: side.serving_cpu_us(pid) - before_us
+
+
 class DiskMeter:
     """Measures the I/O and the new terms of a database with limited disks, from now on."""
 
@@ -442,6 +463,7 @@ def ask(sides, *arguments, at_follower=False, is_limited=False, settles=True):
         for s in sides
     ]
     before = [cpu_us(side.pids()) for side in sides]
+    leader_meters = {side: leader_meter(side) for side in sides}
     meters = {side: DiskMeter(side) for side in sides if is_limited}
     generators = [subprocess.Popen(command, stdout=subprocess.PIPE) for command in commands]
     if len(sides) > 1:
@@ -452,6 +474,7 @@ def ask(sides, *arguments, at_follower=False, is_limited=False, settles=True):
         assert generator.returncode == 0, (generator.args, output)
         result = json.loads(output)
         assert result["not_found"] == 0, (generator.args, result)
+        result["leader_us"] = leader_meters[side]() / result["responses"]
         if is_limited:
             meters[side].end_load()
         if settles:
@@ -471,13 +494,13 @@ def print_load(load, results, round_trip_ms):
     rounds."""
     print(
         f"\n| {load} | requests/s | ratio | p50 us | p99 us | p99.9 us | max us | CPU us | ratio "
-        f"| of each round |\n{'|---' * 10}|"
+        f"| leader us | ratio | of each round |\n{'|---' * 12}|"
     )
     first = None
     for name, rounds in results.items():
-        rate, cpu, *times = (
+        rate, cpu, leader, *times = (
             statistics.median(r[f] for r in rounds)
-            for f in ("ops_per_s", "cpu_us", "p50_us", "p99_us", "p999_us")
+            for f in ("ops_per_s", "cpu_us", "leader_us", "p50_us", "p99_us", "p999_us")
         )
         times.append(max(r["max_us"] for r in rounds))
         latencies = (
@@ -488,14 +511,14 @@ def print_load(load, results, round_trip_ms):
         first = first or rounds
         # Ratios are computed within each round, because the machine's speed may change between
         # rounds.
-        rates, cpus = (
+        rates, cpus, leaders = (
             statistics.median(r[f] / base[f] for r, base in zip(rounds, first))
-            for f in ("ops_per_s", "cpu_us")
+            for f in ("ops_per_s", "cpu_us", "leader_us")
         )
         each = " ".join(f"{r['ops_per_s']:.0f}/{r['cpu_us']:.1f}" for r in rounds)
         print(
             f"| {name} | {rate:.0f} | {rates:.2f} | {' | '.join(latencies)} "
-            f"| {cpu:.1f} | {cpus:.2f} | {each} |"
+            f"| {cpu:.1f} | {cpus:.2f} | {leader:.1f} | {leaders:.2f} | {each} |"
         )
 
 
