@@ -884,6 +884,7 @@ enum tl_err table_reader_create(struct table *table, struct table_reader **out_r
 {
     struct table_reader *reader = xcalloc(1, sizeof *reader);
     reader->table = table;
+    reader->position_txn_id = SIZE_MAX;
     table_reader_set_read_ahead(reader, true, SIZE_MAX);
     int rc = table->env != NULL ? open_transaction(reader) : MDB_SUCCESS;
     if (rc != MDB_SUCCESS) {
@@ -933,6 +934,34 @@ uint32_t table_readers_count(const struct table *table)
     return atomic_load(&table->readers_count);
 }
 
+/* Returns whether a transaction that has just begun sees the commit from which the reader has its
+ * position. The id alone does not prove that: mdb_txn_renew() takes the id first and copies the
+ * meta page afterwards, so a thread that is preempted in between for two commits sees the later
+ * data under the earlier id. That is ruled out if the id is still the newest after the copy. */
+static bool has_position(const struct table_reader *reader)
+{
+    if (mdb_txn_id(reader->txn) != reader->position_txn_id) return false;
+    atomic_thread_fence(memory_order_acquire); /* orders the copy before the check */
+    MDB_envinfo info;
+    return mdb_env_info(reader->table->env, &info) == MDB_SUCCESS &&
+           info.me_last_txnid == reader->position_txn_id;
+}
+
+/* Sets the reader's index and revision. Reading the state row costs as much as the lookup of a key,
+ * so it is read only once for each commit. */
+static enum tl_err update_position(struct table_reader *reader, struct tl_fault *out_fault)
+{
+    if (has_position(reader)) return TL_OK;
+    struct group_state state;
+    struct bytes conf;
+    enum tl_err err = read_state(reader->table, reader->txn, &state, &conf, out_fault);
+    if (err != TL_OK) return err;
+    reader->index = state.index;
+    reader->revision = state.revision;
+    reader->position_txn_id = mdb_txn_id(reader->txn);
+    return TL_OK;
+}
+
 enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_index,
                                struct tl_fault *out_fault)
 {
@@ -954,20 +983,12 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
         return table_fail(reader->table, rc, "mdb_cursor_renew", out_fault);
     }
 
-    /* The index cannot be cached under mdb_txn_id(). mdb_txn_renew() takes the id first and copies
-     * the meta page afterwards, so a thread that is preempted in between for two commits sees the
-     * later data under the earlier id. */
-    struct group_state state;
-    struct bytes conf;
-    enum tl_err err = read_state(reader->table, reader->txn, &state, &conf, out_fault);
+    enum tl_err err = update_position(reader, out_fault);
     if (err != TL_OK) {
         table_reader_end(reader);
         return err;
     }
-
-    reader->index = state.index;
-    reader->revision = state.revision;
-    *out_index = state.index;
+    *out_index = reader->index;
     return TL_OK;
 }
 

@@ -52,8 +52,9 @@ struct table_reader {
     MDB_txn *txn;       /* NULL if the table is a stand-in */
     MDB_cursor *cursor; /* cursor for lookups */
     bool is_begun;
-    raft_index index;  /* log index of the state that the transaction sees */
-    uint64_t revision; /* revision of that state */
+    raft_index index;       /* log index of the state that the transaction sees */
+    uint64_t revision;      /* revision of that state */
+    size_t position_txn_id; /* LMDB transaction that has read these two; SIZE_MAX if none */
     struct lmdb_tree tree;
     bool reads_ahead;
     size_t read_ahead_value_bytes_max;
