@@ -181,7 +181,7 @@ bool etcd_streams_body(const struct http_request *request, struct bytes path)
 
 bool etcd_is_grpc(const struct exchange *exchange)
 {
-    return exchange->protocol->peek != NULL && request_is_grpc(&exchange->request);
+    return exchange->is_grpc;
 }
 
 /* ---- metrics ---- */
@@ -280,7 +280,7 @@ static void respond_error(struct exchange *exchange, struct etcd_error error)
     exchange->is_position_hidden = true;
     if (fields != NULL) {
         for (uint32_t i = 0; i < count; i++) {
-            respond_header(exchange, (const char *)fields[i].name.data, fields[i].value);
+            respond_field(exchange, fields[i].name, fields[i].value);
         }
         respond(exchange, 200, bytes_of(GRPC_TYPE), bytes_make(NULL, 0));
         return;

@@ -98,6 +98,7 @@ void exchange_init(struct exchange *exchange, struct http_server *server,
     exchange->protocol = protocol;
     exchange->pool = pool;
     exchange->request = *request;
+    exchange->is_grpc = protocol->peek != NULL && request_is_grpc(request);
     exchange->is_background = (exchange->method == METHOD_GET || exchange->method == METHOD_HEAD) &&
                               exchange_has_flag(exchange, "trilith-background");
     exchange->begun_ns = clock_boottime_ns();

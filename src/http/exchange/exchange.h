@@ -529,6 +529,7 @@ struct exchange {
     bool is_refused;           /* true if the response is an error, also one in gRPC's trailers */
     raft_group written_tablet; /* the tablet whose rate of writes counts the request, or 0 */
     bool is_background;        /* true for a read with Trilith-Background, which no client awaits */
+    bool is_grpc;              /* true for an HTTP/2 request with gRPC's method and content type */
     bool has_tablet;           /* true after exchange_set_tablet() in a sharded cluster */
     struct request_options options;
 
@@ -948,7 +949,12 @@ void fetching_cancel(struct fetching *fetching, struct node *node);
 /* ---- respond.c: the response; each exchange has exactly one ---- */
 
 /* Adds a header. The name is static, and the value is in the pool or static. */
-void respond_header(struct exchange *exchange, const char *name, struct bytes value);
+void respond_field(struct exchange *exchange, struct bytes name, struct bytes value);
+/* This function is inline so that the compiler can compute the length of a literal. */
+static inline void respond_header(struct exchange *exchange, const char *name, struct bytes value)
+{
+    respond_field(exchange, bytes_of(name), value);
+}
 void respond_number(struct exchange *exchange, const char *name, uint64_t value);
 void respond_etag(struct exchange *exchange, uint64_t revision);
 /* Adds the headers of every response to a write. result is NULL if the write has failed. */

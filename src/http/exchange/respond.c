@@ -9,7 +9,7 @@
 #define FAILURE_BODY_BYTES 256u
 #define FAILURE_MORE_BYTES 64u
 
-void respond_header(struct exchange *exchange, const char *name, struct bytes value)
+void respond_field(struct exchange *exchange, struct bytes name, struct bytes value)
 {
     uint32_t count = exchange->response_fields_count++;
     if (count % FIELDS_STEP == 0) {
@@ -18,7 +18,7 @@ void respond_header(struct exchange *exchange, const char *name, struct bytes va
         if (count > 0) memcpy(fields, exchange->response_fields, count * sizeof *fields);
         exchange->response_fields = fields;
     }
-    exchange->response_fields[count] = (struct http_field){.name = bytes_of(name), .value = value};
+    exchange->response_fields[count] = (struct http_field){.name = name, .value = value};
 }
 
 void respond_number(struct exchange *exchange, const char *name, uint64_t value)

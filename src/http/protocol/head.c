@@ -17,7 +17,8 @@ struct head_fields {
     struct bytes authorization;
 };
 
-static bool is_field(struct bytes line, const char *name)
+/* This function is inline so that the compiler can compute the length of the name. */
+static inline bool is_field(struct bytes line, const char *name)
 {
     size_t count = strlen(name);
     return line.count > count && line.data[count] == ':' &&

@@ -270,7 +270,9 @@ static bool end_head(struct http2_call *call, bool has_body)
     struct http2_session *session = call->session;
     struct http2_head *head = &call->head;
     /* Load balancers send their health checks without a host. */
-    http2_head_end(head, !router_is_health_check(head->request.target));
+    const struct http_request *request = &head->request;
+    bool may_lack_host = request->host.count == 0 && router_is_health_check(request->target);
+    http2_head_end(head, !may_lack_host);
     http2_call_count(call);
 
     identify_preauth(call);

@@ -98,8 +98,10 @@ void text_add_u64(struct text *text, uint64_t value)
     char digits[U64_DIGITS_MAX];
     size_t at = sizeof digits;
     for (; value >= 10; value /= 100) {
-        at -= 2;
-        memcpy(digits + at, pairs + value % 100 * 2, 2);
+        /* _FORTIFY_SOURCE would turn a memcpy() of the pair into a call. */
+        const char *pair = pairs + value % 100 * 2;
+        digits[--at] = pair[1];
+        digits[--at] = pair[0];
     }
     if (value > 0 || at == sizeof digits) digits[--at] = (char)('0' + value);
     text_add(text, bytes_make(digits + at, sizeof digits - at));
