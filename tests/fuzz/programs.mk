@@ -50,7 +50,7 @@ $(fuzz_programs): fuzz.build/%: fuzz.build/tests/fuzz/%.o $(call fuzz_objects,$(
 # The command line and the server have functions of the same names, so no program links both.
 cli_replays = fuzz.build/replay_backup fuzz.build/replay_client
 $(cli_replays): libcli.a libbackup.a libdiagnosis.a libtrilith.a
-$(filter-out $(cli_replays),$(replay_programs)): libhttp.a libbackup.a libnet.a libdiagnosis.a
+$(filter-out $(cli_replays),$(replay_programs)): libhttp.a libbackup.a libnet.a libdiagnosis.a libkv.a
 $(replay_programs): fuzz.build/replay_%: fuzz.build/tests/fuzz/fuzz_%.o libstore.a libwire.a libsecurity.a \
     libencoding.a libbase.a
 
@@ -64,7 +64,7 @@ $(call both_programs,backup wire): fuzz.build/tests/fuzz/zero_hash.o
 # The instrumented code of each target.
 syntax_sources = $(addprefix src/http/syntax/,failure.c parse.c text.c) $(libencoding_a_SOURCES)
 server_sources = $(libhttp_a_SOURCES) $(libencoding_a_SOURCES) $(nodist_libencoding_a_SOURCES) $(libwire_a_SOURCES) \
-    $(libdiagnosis_a_SOURCES) $(libsecurity_a_SOURCES) src/net/admission.c src/net/listener.c \
+    $(libdiagnosis_a_SOURCES) $(libsecurity_a_SOURCES) src/kv/waiters.c src/net/admission.c src/net/listener.c \
     src/net/address_list.c $(filter src/store/memtable/%,$(libstore_a_SOURCES)) src/store/view/revision_scan.c
 fuzz.build/fuzz_api: $(call fuzz_objects,$(server_sources))
 fuzz.build/fuzz_backup: $(call fuzz_objects,$(libwire_a_SOURCES) src/backup/backup_file.c \

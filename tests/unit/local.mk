@@ -248,8 +248,8 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
     tests/unit/http/test_http_watch.c tests/unit/http/fake_node.h tests/unit/http/http_client.h
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \
     $(NGHTTP2_CFLAGS) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
-tests_unit_test_http_LDADD = libhttp.a libbackup.a libnet.a libdiagnosis.a libstore.a libwire.a libsecurity.a \
-    libencoding.a libbase.a \
+tests_unit_test_http_LDADD = libhttp.a libbackup.a libnet.a libdiagnosis.a libkv.a libstore.a libwire.a \
+    libsecurity.a libencoding.a libbase.a \
     $(H2O_LIBS) $(UV_LIBS) $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(UNIT_LIBS)
 
 check_PROGRAMS += tests/unit/test_http2_memory

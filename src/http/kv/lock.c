@@ -209,8 +209,9 @@ static void start_waiting(struct lock_waiter *waiter, const struct kv_result *re
 void lock_waiters_stop(struct http_server *server)
 {
     while (!h2o_linklist_is_empty(&server->lock_waiters)) {
-        struct lock_waiter *waiter =
-            TL_CONTAINER_OF(server->lock_waiters.next, struct lock_waiter, link);
+        h2o_linklist_t *link = server->lock_waiters.next;
+        /* NOLINTNEXTLINE(bugprone-casting-through-void): the link is a member of this struct */
+        struct lock_waiter *waiter = TL_CONTAINER_OF(link, struct lock_waiter, link);
         if (wake(waiter)) respond_failure(waiter->exchange, failure_of_err(TL_ERR_STOPPING));
     }
 }

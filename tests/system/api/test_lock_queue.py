@@ -56,7 +56,7 @@ def test_each_release_hands_the_lock_to_the_next_waiter_in_its_own_revision(clus
     holder, *waiters = (Client(node, "fair") for node in cluster.nodes * 2)
     assert holder.lock().status == 201
     responses = [waiter.enqueue(pool) for waiter in waiters]
-    for waiter, response in zip(waiters, responses):
+    for waiter, response in zip(waiters, responses, strict=True):
         assert not response.done()
         revision = holder.unlock().json()["revision"]
         assert response.result().status == 201
