@@ -198,6 +198,8 @@ def wrong_address(request: pytest.FixtureRequest) -> Iterator[tuple[str, list[An
         yield f"127.0.0.1:{listener.getsockname()[1]}", []
 
 
+@pytest.mark.tier(3)
+@pytest.mark.sample("c-black_hole", "c-foreign", "python-silent", "javascript-black_hole")
 def test_wrong_address_delays_nothing_and_gets_no_key(
     readers: list[Any], cluster: Cluster, wrong_address: tuple[str, list[Any]]
 ) -> None:
