@@ -40,7 +40,7 @@ def measure(keys: int, options: list[str]) -> dict[str, float]:
         run: Callable[[list[str]], float] = functools.partial(seconds_of, cluster)
         fill(cluster.nodes[0], keys)
         figures = {"`versions keep`, once": run(["versions", "keep", PREFIX, "--count", "20"])}
-        fill(cluster.nodes[0], keys)
+        fill(cluster.nodes[0], keys, value_bytes=255)  # An equal value would be no new version.
         cluster.wait_flushed()
         for name, words in VERBS.items():
             figures[name] = statistics.median(run(words) for _ in range(RUNS))

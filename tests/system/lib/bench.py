@@ -71,7 +71,7 @@ class Load:
         self.process.wait()
 
 
-def fill(leader, rows, connections=64):
+def fill(leader, rows, connections=64, value_bytes=256):
     out = subprocess.check_output(
         [
             program("trilith-bench"),
@@ -81,7 +81,7 @@ def fill(leader, rows, connections=64):
             "--keys",
             str(rows),
             "--value-bytes",
-            "256",
+            str(value_bytes),
             "--connections",
             str(connections),
         ]
