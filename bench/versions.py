@@ -30,7 +30,7 @@ VERBS = {
 
 def seconds_of(cluster: Cluster, words: list[str]) -> float:
     began = time.monotonic()
-    done = run_trilith(cluster.nodes, *words, timeout=600)
+    done = run_trilith(cluster.nodes, "--timeout", "600", *words, timeout=600)
     assert done.returncode == 0, (words, done.stderr)
     return time.monotonic() - began
 

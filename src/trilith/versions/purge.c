@@ -54,16 +54,21 @@ int cli_versions_purge(struct cli *cli)
     struct strbuf path = {};
     strbuf_printf(&path, "/v1/versions?%s=", is_key ? "key" : "prefix");
     strbuf_add_escaped(&path, subject);
+
+    /* A node is silent while it purges many keys. A second attempt would count only the rest. */
     struct trilith_response response;
-    enum trilith_status status = trilith_request(cli->client, "DELETE", (const char *)path.data,
-                                                 NULL, 0, NULL, true, &response);
+    const char *target = (const char *)path.data;
+    enum trilith_status status =
+        is_key ? trilith_request(cli->client, "DELETE", target, NULL, 0, NULL, true, &response)
+               : trilith_request_once(cli->client, "DELETE", target, NULL, 0, NULL, &response);
     strbuf_clear(&path);
 
     int code;
     [[gnu::cleanup(json_decrefp)]] json_t *root =
         cli_take_page(&response, status, "versions", &code);
     if (status == TRILITH_UNKNOWN)
-        (void)report_error("some of the values may have been purged; repeat the command");
+        (void)report_error("some of the values may have been purged; repeat the command, for many "
+                           "keys with a longer --timeout");
 
     /* Only a node that is too old responds with 404, which does not mean that nothing is kept. */
     if (root == NULL) return code == TRILITH_NOT_FOUND ? TRILITH_ERROR : code;

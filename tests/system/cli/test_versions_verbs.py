@@ -289,6 +289,13 @@ def test_purge_of_nothing_fails_and_says_why(keys):
     refused("purged already", keys / "db/k")
 
 
+def test_purge_of_a_prefix_is_not_repeated_and_then_called_empty():
+    responses = [None, {"purged": 0, "hidden": True}]
+    with contextlib.closing(Fake(lambda *_: responses.pop(0))) as node:
+        done = run_trilith([node], "versions", "purge", "--prefix", "p/", "--yes", text=True)
+    assert len(node.asked) == 1 and "may have been purged" in done.stderr
+
+
 def undo_line(keys, key):
     """Returns the command that `history` proposes, or None."""
     shown = keys.run(0, "", "-o", "table", "history", "--", key).stderr.decode()
