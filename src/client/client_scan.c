@@ -15,11 +15,14 @@
 #include <xxhash.h>
 
 #include "client_state.h"
+#include "trilith/client/client_results.h"
+#include "trilith/encoding/binary_page.h"
 
 struct page_request {
     struct trilith_scan_options options;
     const void *delimiter;
     size_t delimiter_bytes;
+    bool accepts_binary;
 };
 
 static enum trilith_status read_page(struct trilith_client *client,
@@ -30,9 +33,11 @@ static enum trilith_status read_page(struct trilith_client *client,
     char *path = client_scan_path(options, request->delimiter, request->delimiter_bytes);
     if (path == NULL) return client_fail(out_response, TRILITH_ERROR, "out of memory");
 
-    struct trilith_header headers[3] = {{NULL, NULL}}, *header = headers;
+    struct trilith_header headers[4] = {{NULL, NULL}}, *header = headers;
     if (options->consistency != NULL)
         *header++ = (struct trilith_header){"Trilith-Consistency", options->consistency};
+    if (request->accepts_binary)
+        *header++ = (struct trilith_header){"Accept", BINARY_PAGE_TYPE ", application/json"};
     if (begins_scan) *header = (struct trilith_header){"Trilith-Keep-History", "true"};
     uint32_t idle_s_min = options->count_only ? CLIENT_COUNT_IDLE_S_MIN : CLIENT_IDLE_S_MIN;
     enum trilith_status status =
@@ -129,11 +134,10 @@ static void record_page(struct client_scans *scans, struct client_scan *scan,
     memcpy(scan->position, response->position, sizeof scan->position);
 }
 
-enum trilith_status trilith_list(struct trilith_client *client,
-                                 const struct trilith_scan_options *options, const void *delimiter,
-                                 size_t delimiter_bytes, struct trilith_response *out_response)
+static enum trilith_status list(struct trilith_client *client, struct page_request request,
+                                struct trilith_response *out_response)
 {
-    const struct page_request request = {*options, delimiter, delimiter_bytes};
+    const struct trilith_scan_options *options = &request.options;
     bool is_local = options->consistency != NULL && strcmp(options->consistency, "local") == 0;
     if (options->independent_pages || options->count_only || options->at != NULL || is_local)
         return read_page(client, &request, false, out_response);
@@ -146,6 +150,24 @@ enum trilith_status trilith_list(struct trilith_client *client,
     /* After an outage the page can be repeated. Any other error ends the scan. */
     if (status == TRILITH_ERROR && scan != NULL) scan->place = 0;
     return status;
+}
+
+enum trilith_status client_list_binary(struct trilith_client *client,
+                                       const struct trilith_scan_options *options,
+                                       const void *delimiter, size_t delimiter_bytes,
+                                       struct trilith_response *out_response)
+{
+    return list(client, (struct page_request){*options, delimiter, delimiter_bytes, true},
+                out_response);
+}
+
+/* Programs may parse the body of this response themselves, so it has to be JSON. */
+enum trilith_status trilith_list(struct trilith_client *client,
+                                 const struct trilith_scan_options *options, const void *delimiter,
+                                 size_t delimiter_bytes, struct trilith_response *out_response)
+{
+    return list(client, (struct page_request){*options, delimiter, delimiter_bytes, false},
+                out_response);
 }
 
 enum trilith_status trilith_scan(struct trilith_client *client,

@@ -11,6 +11,7 @@
 #include "src/client/client_internal.h"
 #include "src/trilith/import/import_input.h"
 #include "src/trilith/literal/literal.h"
+#include "trilith/encoding/binary_page.h"
 
 /* Checks that the transaction that imports a row stays within its estimated size, and that its put
  * operation has the row's key, value, content type and TTL. */
@@ -111,9 +112,10 @@ static void expect_terminated(const struct trilith_item *item)
 
 /* Uses the input as a header line and as the body of a response, and decodes the body as the result
  * of an increment, a scan and a transaction. */
-static void try_response(struct bytes source, int http_status)
+static void try_response(struct bytes source, int http_status, bool is_binary)
 {
     struct trilith_response response = {};
+    if (is_binary) memcpy(response.content_type, BINARY_PAGE_TYPE, sizeof BINARY_PAGE_TYPE);
     TL_ASSERT(client_on_header((char *)source.data, 1, source.count, &response) == source.count);
     TL_ASSERT(client_on_body((char *)source.data, 1, source.count, &response) == source.count);
     (void)client_response_end(&response, http_status);
@@ -182,8 +184,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct bytes input = bytes_make(data, size);
     try_import(input);
     try_literal(input);
-    try_response(input, 200);
-    try_response(input, 503);
+    try_response(input, 200, false);
+    try_response(input, 200, true);
+    try_response(input, 503, false);
     try_watch(input);
     return 0;
 }

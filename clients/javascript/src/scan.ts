@@ -1,5 +1,6 @@
 // Reads the pages of a range, by default all at one position.
 
+import { BINARY_PAGE_TYPE, readBinaryPage } from "./binary-page.js";
 import type { Client } from "./client.js";
 import { decodeBytes, type Query, withQuery } from "./encoding.js";
 import { errorOf, hasCode } from "./errors.js";
@@ -22,6 +23,12 @@ interface Page {
 }
 
 export function readPage(response: Response): Page {
+  const revision = response.header("trilith-revision") ?? "0";
+  if (response.header("content-type") === BINARY_PAGE_TYPE) {
+    const { items, next } = readBinaryPage(response.body);
+    return { items, count: items.length, next, revision };
+  }
+
   const reader = new Reader(response.body);
   let items: Item[] = [];
   let count = 0;
@@ -36,7 +43,6 @@ export function readPage(response: Response): Page {
   }
   reader.end();
   if (next === undefined) throw new SyntaxError("the page does not say whether another follows");
-  const revision = response.header("trilith-revision") ?? "0";
   return { items, count, next: next === null ? undefined : decodeBytes(next, nextEncoding), revision };
 }
 
@@ -52,7 +58,8 @@ export async function* scanPages(
   let after: Buffer | undefined;
   let left = limit;
 
-  const read = (headers?: Call["headers"]) => {
+  const read = (furtherHeaders?: Call["headers"]) => {
+    const headers = { accept: `${BINARY_PAGE_TYPE}, application/json`, ...furtherHeaders };
     const path = withQuery("/v1/kv", { ...query, at, after, limit: Math.min(left, PAGE_ITEMS_MAX) });
     return client.call({ method: "GET", path, headers, signal }, readPage).catch((error) => {
       throw hasOwnPosition && hasCode(error, "compacted") ? errorOf("compacted", SCAN_COMPACTED) : error;

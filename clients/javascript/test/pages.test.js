@@ -5,6 +5,7 @@ import { isUtf8 } from "node:buffer";
 import { test } from "node:test";
 import { internal } from "./helpers.js";
 
+const { BINARY_PAGE_TYPE } = await internal("binary-page");
 const { readPage } = await internal("scan");
 
 const read = (text) => readPage({ body: Buffer.from(text), header: () => undefined });
@@ -62,10 +63,49 @@ test("an incomplete or malformed page is refused", () => {
   ]) assert.throws(() => read(text.replace(from, to)), SyntaxError, `${from} as ${to}`);
 });
 
+function binaryPage(items, next = "") {
+  const head = Buffer.alloc(8);
+  head.writeUInt32LE(items.length);
+  head.writeUInt32LE(next.length, 4);
+  const parts = items.flatMap(({ key, value, revision, version = 0, ttl = 0, lease = 0, contentType = "" }) => {
+    const fields = Buffer.alloc(40);
+    [revision, version, ttl, lease].forEach((number, i) => fields.writeBigUInt64LE(BigInt(number), 8 * i));
+    fields.writeUInt16LE(key.length, 32);
+    fields.writeUInt16LE(contentType.length, 34);
+    fields.writeUInt32LE(value.length, 36);
+    return [fields, key, Buffer.from(contentType), value];
+  });
+  return Buffer.concat([head, ...parts, Buffer.from(next)]);
+}
+
+const readBinary = (body) => readPage({ body, header: (name) => ({ "content-type": BINARY_PAGE_TYPE })[name] });
+
+test("a binary page is decoded, unless it has the wrong size", () => {
+  const [key, empty] = [Buffer.from("k\xff", "latin1"), Buffer.alloc(0)];
+  const plain = { key, value: empty, revision: 1n, version: 1n, contentType: undefined, ttl: undefined, lease: undefined };
+  const items = [
+    { key, value: key, revision: 2n ** 64n - 1n, version: 2n, contentType: "a/b", ttl: 30, lease: "9007199254740993" },
+    { key, value: empty, revision: 0n, isFolder: true },
+    { ...plain, value: Buffer.alloc(5000, "v") },
+    plain,
+  ];
+  for (const next of ["", "z"]) {
+    const body = binaryPage(items, next);
+    assert.deepEqual(readBinary(body), { items, count: 4, next: next ? Buffer.from(next) : undefined, revision: "0" });
+    for (let end = 0; end < body.length; end++) assert.throws(() => readBinary(body.subarray(0, end)), SyntaxError);
+    assert.throws(() => readBinary(Buffer.concat([body, key])), SyntaxError);
+  }
+});
+
 test("an item neither keeps its page in memory nor overlaps another item", () => {
   const item = { key: "k", value: "v".repeat(1000), revision: 1, version: 1 };
-  const { items } = read(JSON.stringify({ items: Array(1000).fill(item), next: null }));
-  assert(items.every(({ value }) => value.buffer.byteLength <= Buffer.poolSize + 1024));
-  items[0].value.fill(0);
-  assert.deepEqual([`${items[0].key}`, `${items[1].key}`, `${items[1].value}`], ["k", "k", item.value]);
+  const binary = { ...item, key: Buffer.from(item.key), value: Buffer.from(item.value) };
+  for (const { items } of [
+    read(JSON.stringify({ items: Array(1000).fill(item), next: null })),
+    readBinary(binaryPage(Array(1000).fill(binary))),
+  ]) {
+    assert(items.every(({ value }) => value.buffer.byteLength <= Buffer.poolSize + 1024));
+    items[0].value.fill(0);
+    assert.deepEqual([`${items[0].key}`, `${items[1].key}`, `${items[1].value}`], ["k", "k", item.value]);
+  }
 });

@@ -79,7 +79,7 @@ class Keys(Base):
         for letter, size in sizes.items():
             value, content_type = os.urandom(size << 10), "a/b" if letter % 2 else None
             self.db.put(b"{t}%c" % letter, value, content_type=content_type)
-        with mock.patch.object(_store, "LARGE_BYTES", 1 << 30):
+        with mock.patch.object(_store, "BINARY_PAGE_TYPE", "no/such-type"):
             expected = list(self.db.scan())
         self.assertTrue(list(self.db.scan(reverse=True, limit=4)) == expected[:-5:-1])
 

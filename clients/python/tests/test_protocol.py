@@ -9,6 +9,7 @@ import os
 import pathlib
 import pickle
 import socket
+import struct
 import tempfile
 import traceback
 import unittest
@@ -26,7 +27,6 @@ from trilith import (
     _replicas,
     _routes,
     _runtime,
-    _store,
     _transact,
     _transport,
     _watches,
@@ -639,22 +639,14 @@ class Scans(Base):
         self.assertEqual(self.positions(server), ["", "5", "5"])
         self.assertEqual(server.header("Trilith-Keep-History"), ["true", "", ""])
 
-    async def test_large_values_are_read_by_gets_until_a_small_one_follows(self):
-        large = {"key": "a", "value": "x" * _store.LARGE_BYTES, "revision": 1}
-        listed = {"key": "b", "bytes": _store.LARGE_BYTES, "revision": 2, "ttl": 9}
-        small = {"key": "c", "bytes": 1, "revision": 1}
-        server = await self.server(
-            page("a") | success(items=[large], count=1, next="a"),
-            success(items=[listed, small], count=2, next=None),
-            {"status": 200, "body": "raw"},
-            success(items=[small], count=1, next=None),
-            page("c"),
-        )
-        items = [item async for item in self.client(server).scan()]
-        self.assertEqual(
-            items[1:], [trilith.Item(b"b", b"raw", 2, ttl=9), trilith.Item(b"c", b"", 1)]
-        )
-        self.assertRegex(" ".join(server.targets()[2:]), "^/v1/kv/b.at=5 .*after=b.* .*after=b")
+    async def test_a_binary_page_of_the_wrong_size_is_refused(self):
+        item = struct.pack("<4Q2HI", 7, 2, 30, 9, 1, 3, 2) + b"ka/b\xff\0"
+        for after in b"", b"k":
+            body = struct.pack("<2I", 2, len(after)) + item + item + after
+            items = [trilith.Item(b"k", b"\xff\0", 7, "a/b", 30, "9")] * 2
+            self.assertEqual(_data.decode_binary_page(body), (items, after or None))
+            for wrong in *(body[:end] for end in range(len(body))), body + b"x":
+                self.assertRaises(ValueError, _data.decode_binary_page, wrong)
 
     async def test_only_one_page_is_wasted_with_shards(self):
         at_checkpoint = success(position="1.2"), page("b", revision=0)

@@ -2,7 +2,9 @@
 
 import base64
 import binascii
+import io
 import re
+import struct
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal, TypeAlias
@@ -17,6 +19,9 @@ _MARKERS = {"key": "key_encoding", "value": "encoding", "next": "next_encoding"}
 # that are not UTF-8.
 _UNSAFE_IN_PATH = re.compile(r"(^|/)\.{0,2}(/|$)|[\x00-\x1f\x7f#%;?\\\udc80-\udcff]")
 _ETAG = re.compile(rb'(?:W/)?"(\d+)(?:-\w+)?"')  # Proxies that compress change the tag.
+BINARY_PAGE_TYPE = "application/vnd.trilith.page"
+_PAGE_HEAD = struct.Struct("<II")
+_ITEM_HEAD = struct.Struct("<Q8xQQHHI")  # The version is skipped.
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,24 +123,43 @@ def decode(name: str, members: Json) -> bytes:
     )
 
 
-def items_of_json(objects: Iterable[Json]) -> list[Item]:
-    """Returns the items of a page. This loop decides the speed of a scan, so it avoids calls."""
-    items = []
-    for members in objects:
-        item = _BlankItem()
-        item.revision = +members["revision"]  # The sign refuses whatever is not a number.
-        if len(members) == 5 and members.get("encoding") == "utf-8" and "version" in members:
-            item.key, item.value = members["key"].encode(), members["value"].encode()
-            item.content_type = item.ttl = item.lease = None
-            item.is_folder = False
-        else:
-            item.key, item.value = decode("key", members), decode("value", members)
-            item.content_type = members.get("content_type")
-            item.ttl, item.lease = members.get("ttl"), members.get("lease")
-            item.is_folder = members.get("folder", False)
-        item.__class__ = Item
-        items.append(item)
-    return items
+def item_of_json(members: Json) -> Item:
+    return Item(
+        decode("key", members),
+        decode("value", members),
+        +members["revision"],  # The sign refuses whatever is not a number.
+        members.get("content_type"),
+        members.get("ttl"),
+        members.get("lease"),
+        members.get("folder", False),
+    )
+
+
+def decode_binary_page(body: bytes) -> tuple[list[Item], bytes | None]:
+    """Returns the items and `next`. This loop decides the speed of a scan, so it avoids calls."""
+    items, read, unpack, head_size = [], io.BytesIO(body).read, _ITEM_HEAD.unpack, _ITEM_HEAD.size
+    try:
+        count, next_size = _PAGE_HEAD.unpack(read(_PAGE_HEAD.size))
+        for _ in range(count):
+            item = _BlankItem()
+            item.revision, ttl, lease, key_size, type_size, value_size = unpack(read(head_size))
+            item.key = read(key_size)
+            item.content_type = read(type_size).decode() if type_size else None
+            item.value = read(value_size)
+            item.ttl, item.lease = ttl or None, str(lease) if lease else None
+            item.is_folder = not item.revision
+            item.__class__ = Item
+            items.append(item)
+    except struct.error:
+        raise ValueError("the page is incomplete") from None
+
+    # A read at the end of the body returns fewer bytes, which can only concern the last item.
+    is_cut = count and key_size + type_size + value_size != sum(
+        map(len, (item.key, item.content_type or "", item.value))
+    )
+    if len(after := read()) != next_size or is_cut:
+        raise ValueError("the page has the wrong size")
+    return items, after or None
 
 
 def text_of(headers: Mapping[bytes, bytes], name: bytes) -> str | None:
@@ -165,6 +189,6 @@ def change_of_json(members: Json) -> Change:
         change.key, change.value = decode("key", members), decode("value", members)
     change.expired, change.previous = members.get("expired", False), None
     if "previous" in members:
-        [change.previous] = items_of_json([encode("key", change.key) | members["previous"]])
+        change.previous = item_of_json(encode("key", change.key) | members["previous"])
     change.__class__ = Change
     return change  # type: ignore[no-any-return]

@@ -115,7 +115,11 @@ class Mirror(Resource):
 
     async def _scan(self, transport: Transport, position: str | None) -> dict[bytes, bytes]:
         scan = Scan(transport, None, position, is_independent=True, **self._bounds)
-        return {item.key: item.value async for item in scan}
+        values: dict[bytes, bytes] = {}
+        while items := await scan.next_page():
+            for item in items:
+                values[item.key] = item.value
+        return values
 
     async def _scan_at_position(self, feed: Feed) -> dict[bytes, bytes]:
         """Returns a consistent state of the range. If that is later than the watch's position, the

@@ -6,20 +6,22 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from typing import Any, TypeAlias, TypeVar
 
 from ._data import (
+    BINARY_PAGE_TYPE,
     Item,
     Key,
     Value,
     decode,
+    decode_binary_page,
+    item_of_json,
     item_of_response,
-    items_of_json,
     key_bytes,
     key_target,
     target,
+    text_of,
     value_bytes,
 )
 from ._errors import Compacted, NotFound, VersionNotKept
 from ._http import Response
-from ._large_values import LARGE_BYTES, LargeValues
 from ._transport import Request, Transport, member
 from ._versions import VersionIndex, VersionsScan, decode_index
 from .txn import Condition, Operation, Result
@@ -40,8 +42,11 @@ _Page: TypeAlias = tuple[list[Item], int, bytes | None]  # the items, their coun
 
 
 def _decode_page(response: Response) -> _Page:
+    if text_of(response.headers, b"content-type") == BINARY_PAGE_TYPE:
+        items, after = decode_binary_page(response.body)
+        return items, len(items), after
     page = json.loads(response.body)
-    items = items_of_json(page.get("items", ()))
+    items = [item_of_json(members) for members in page.get("items", ())]
     return items, int(page["count"]), None if page["next"] is None else decode("next", page)
 
 
@@ -81,7 +86,6 @@ class Scan(AsyncIterator[Item]):
         self._position = position
         self._has_own_position = position is None and not is_independent
         self._after: bytes | None = None
-        self._large_values: LargeValues | None = None  # set while the values are large
         self._unread: list[Item] = []
 
     async def next_page(self) -> list[Item]:
@@ -94,10 +98,6 @@ class Scan(AsyncIterator[Item]):
                 self._left = 0
             elif self._left:
                 self._left -= len(items)
-            if self._position and items and len(items[-1].value) >= LARGE_BYTES:
-                self._large_values = self._large_values or LargeValues(
-                    self._transport, self._position, self._parameters
-                )
         return items
 
     async def _read_first(self) -> _Page:
@@ -117,10 +117,6 @@ class Scan(AsyncIterator[Item]):
 
     async def _read_next(self) -> _Page:
         try:
-            if self._large_values and self._after:
-                if item := await self._large_values.read_after(self._after):
-                    return [item], 1, item.key
-                self._large_values = None
             page, _ = await self._read({})
         except Compacted as error:
             if self._has_own_position and error.code == "compacted":
@@ -138,14 +134,16 @@ class Scan(AsyncIterator[Item]):
             at=self._position,
             **self._parameters,
         )
+        headers = headers | {"Accept": f"{BINARY_PAGE_TYPE}, application/json"}
         return await self._transport.call(
             Request("read", "GET", url, _decode_page_and_revision, headers=headers)
         )
 
     async def __anext__(self) -> Item:
-        self._unread = self._unread or (await self.next_page())[::-1]
         if not self._unread:
-            raise StopAsyncIteration
+            self._unread = (await self.next_page())[::-1]
+            if not self._unread:
+                raise StopAsyncIteration
         return self._unread.pop()
 
 

@@ -1,4 +1,4 @@
-/* results.c - decodes the JSON responses of incr, scans, transactions and versions. */
+/* results.c - decodes the responses of incr, scans, transactions and versions. */
 
 #include <stdlib.h>
 #include <string.h>
@@ -7,14 +7,15 @@
 #include "members.h"
 #include "trilith/base/base64.h"
 #include "trilith/client/client_results.h"
+#include "trilith/encoding/binary_page.h"
 #include "trilith/encoding/json.h"
 
 /* The header of a decoded response, which is one allocation: this struct, an array of results, and
- * then the keys and values. The strings need no more space than they had in the JSON body. */
+ * then the keys and values. The strings need no more space than they had in the body. */
 struct trilith_decoded {
     enum { DECODED_PAGE, DECODED_TXN, DECODED_VERSIONS } kind;
     struct trilith_page page;
-    const uint64_t *sizes; /* client_page_value_bytes() of each item; NULL without a list */
+    uint64_t *sizes; /* client_page_value_bytes() of each item; NULL without a list */
     struct trilith_txn_result txn;
     struct trilith_versions_page versions;
 };
@@ -153,39 +154,101 @@ bool trilith_incr_result(const struct trilith_response *response, int64_t *out_v
     return true;
 }
 
+/* Allocates the memory for a page of `count` items, whose sizes are not known yet. Returns NULL if
+ * memory is exhausted. */
+static struct trilith_item *allocate_page(struct decoder *decoder,
+                                          const struct trilith_response *response, size_t count)
+{
+    struct trilith_item *items =
+        decoder_allocate(decoder, response, count * (sizeof *items + sizeof(uint64_t)));
+    if (items == NULL) return NULL;
+
+    struct trilith_decoded *block = decoder->block;
+    block->kind = DECODED_PAGE;
+    block->page = (struct trilith_page){.items = items, .items_count = count, .keys_count = count};
+    block->sizes = (uint64_t *)(items + count);
+    for (size_t i = 0; i < count; i++) block->sizes[i] = UINT64_MAX;
+    return items;
+}
+
+static void decode_json_page(struct decoder *decoder, const struct trilith_response *response)
+{
+    parse_body(response, &decoder->root);
+    const struct json_member *array = members_find(&decoder->root, "items", JSON_KIND_ARRAY);
+    uint64_t keys_count;
+    if (!client_member_integer(members_find(&decoder->root, "count", JSON_KIND_NUMBER),
+                               &keys_count)) {
+        return;
+    }
+    struct trilith_item *items = allocate_page(decoder, response, elements_count_of(array));
+    if (items == NULL) return;
+
+    struct trilith_decoded *block = decoder->block;
+    struct json_reader elements = client_member_elements(array);
+    struct json_members item;
+    for (size_t i = 0; next_object(&elements, &item); i++) {
+        decoder_read_item(decoder, &item, &items[i]);
+        (void)client_member_integer(members_find(&item, "bytes", JSON_KIND_NUMBER),
+                                    &block->sizes[i]);
+    }
+
+    if (array == NULL) block->sizes = NULL;
+    block->page.keys_count = keys_count;
+    block->page.next = decoder_read_string(decoder, &decoder->root, "next", "next_encoding",
+                                           &block->page.next_bytes);
+}
+
+/* Returns a copy that ends with a NUL. The heads of the page and its items leave space for those. */
+static const char *decoder_copy(struct decoder *decoder, struct bytes source)
+{
+    char *copy = memcpy(decoder->free_space, source.data, source.count);
+    copy[source.count] = '\0';
+    decoder->free_space += source.count + 1;
+    return copy;
+}
+
+static void decode_binary_page(struct decoder *decoder, const struct trilith_response *response)
+{
+    if (response->http_status / 100 != 2 || response->body_bytes < BINARY_PAGE_HEAD_BYTES) return;
+    const struct binary_page_head head = binary_page_get_head(response->body);
+    struct bytes rest =
+        bytes_skip(bytes_make(response->body, response->body_bytes), BINARY_PAGE_HEAD_BYTES);
+    if (head.items_count > rest.count / BINARY_ITEM_HEAD_BYTES) return;
+    struct trilith_item *items = allocate_page(decoder, response, head.items_count);
+    if (items == NULL) return;
+
+    size_t count = 0;
+    for (struct binary_item item; count < head.items_count && binary_item_next(&rest, &item);) {
+        items[count++] = (struct trilith_item){
+            .key = decoder_copy(decoder, item.key),
+            .key_bytes = item.key.count,
+            .value = item.revision != 0 ? decoder_copy(decoder, item.value) : NULL,
+            .value_bytes = item.value.count,
+            .content_type =
+                item.content_type.count > 0 ? decoder_copy(decoder, item.content_type) : NULL,
+            .revision = item.revision,
+            .version = item.version,
+            .ttl_s = item.ttl_s,
+            .lease = item.lease,
+        };
+    }
+
+    decoder->is_malformed = count < head.items_count || rest.count != head.next_bytes;
+    decoder->block->page.next = rest.count > 0 ? decoder_copy(decoder, rest) : NULL;
+    decoder->block->page.next_bytes = rest.count;
+}
+
 const struct trilith_page *trilith_scan_result(struct trilith_response *response)
 {
     if (response->decoded != NULL)
         return response->decoded->kind == DECODED_PAGE ? &response->decoded->page : NULL;
 
     struct decoder decoder = {};
-    parse_body(response, &decoder.root);
-    const struct json_member *array = members_find(&decoder.root, "items", JSON_KIND_ARRAY);
-    const size_t count = elements_count_of(array);
-    uint64_t keys_count;
-    struct trilith_item *items =
-        client_member_integer(members_find(&decoder.root, "count", JSON_KIND_NUMBER), &keys_count)
-            ? decoder_allocate(&decoder, response, count * (sizeof *items + sizeof(uint64_t)))
-            : NULL;
-
-    if (items != NULL) {
-        uint64_t *sizes = (uint64_t *)(items + count);
-        struct json_reader elements = client_member_elements(array);
-        struct json_members item;
-        for (size_t i = 0; next_object(&elements, &item); i++) {
-            decoder_read_item(&decoder, &item, &items[i]);
-            sizes[i] = UINT64_MAX;
-            (void)client_member_integer(members_find(&item, "bytes", JSON_KIND_NUMBER), &sizes[i]);
-        }
-        decoder.block->sizes = array != NULL ? sizes : NULL;
-        decoder.block->kind = DECODED_PAGE;
-        struct trilith_page *page = &decoder.block->page;
-        *page =
-            (struct trilith_page){.items = items, .items_count = count, .keys_count = keys_count};
-        page->next = decoder_read_string(&decoder, &decoder.root, "next", "next_encoding",
-                                         &page->next_bytes);
+    if (strcmp(response->content_type, BINARY_PAGE_TYPE) == 0) {
+        decode_binary_page(&decoder, response);
+    } else {
+        decode_json_page(&decoder, response);
     }
-
     return decoder_finish(&decoder, response) ? &response->decoded->page : NULL;
 }
 

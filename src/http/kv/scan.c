@@ -18,6 +18,7 @@
 
 #include "kv.h"
 #include "merge.h"
+#include "trilith/encoding/binary_page.h"
 
 #define LIMIT_DEFAULT 100u
 #define LIMIT_MAX 1000u
@@ -33,6 +34,7 @@ struct scan {
     enum versions_item item;
     bool is_count;
     bool has_content_types;
+    bool is_binary;
     uint64_t limit_ns;   /* the time at which this page, or this turn of a count, must end */
     uint64_t rows_count; /* rows counted in earlier turns */
     struct text text;    /* the response so far */
@@ -165,6 +167,9 @@ static bool parse_request(struct exchange *exchange, struct scan *scan)
     if (failure == NULL) failure = parse_group(exchange, &params[PARAM_GROUP]);
     if (failure == NULL) failure = kv_parse_at(exchange, &params[PARAM_AT], exchange->group);
     if (failure != NULL) respond_failure(exchange, failure);
+
+    scan->is_binary = scan->item == VERSIONS_NONE && !scan->is_count && !scan->page.has_no_values &&
+                      exchange_accepts(exchange, BINARY_PAGE_TYPE);
     return failure == NULL;
 }
 
@@ -176,11 +181,34 @@ static bool is_folder(const struct scan *scan, struct bytes name)
 }
 
 /* Writes the beginning of the response, and drops the items so far. */
-static void begin_items(struct text *text)
+static void begin_items(struct scan *scan)
 {
+    struct text *text = &scan->text;
     text->count = 0;
+    if (scan->is_binary) {
+        static const uint8_t blank_head[BINARY_PAGE_HEAD_BYTES];
+        text_add(text, bytes_make(blank_head, sizeof blank_head));
+        return;
+    }
     json_begin_document(text);
     json_begin_array(text, "items");
+}
+
+static void add_binary_item(struct scan *scan, struct bytes key, const struct row_header *header,
+                            struct bytes content_type, struct bytes value)
+{
+    struct binary_item item = {.key = key};
+    if (!is_folder(scan, key)) {
+        item.revision = header->revision;
+        item.version = header->version;
+        item.ttl_s = header->ttl_s;
+        item.lease = header->expiry.lease;
+        item.value = value;
+        if (scan->has_content_types) item.content_type = content_type_to_send(content_type);
+    }
+    char *at;
+    if (text_extend(&scan->text, binary_item_bytes(&item), &at))
+        binary_item_put((uint8_t *)at, &item);
 }
 
 static void add_item(struct scan *scan, struct bytes key, const struct row_header *header,
@@ -188,6 +216,11 @@ static void add_item(struct scan *scan, struct bytes key, const struct row_heade
 {
     struct text *text = &scan->text;
     if (text->is_refused) return;
+    if (scan->is_binary) {
+        add_binary_item(scan, key, header, content_type, value);
+        return;
+    }
+
     json_begin_object(text, NULL);
     item_add_key(text, key);
     if (scan->item == VERSIONS_INDEX) {
@@ -242,9 +275,19 @@ static void respond_scan(struct exchange *exchange, uint64_t rows_count)
     struct scan *scan = scan_of(exchange);
     if (!scan->page.is_last && stays_at_position(exchange))
         node_demand_history(exchange->server->node, NODE_HISTORY_READ);
+    const struct bytes next =
+        bytes_make(scan->page.next, scan->page.is_last ? 0 : scan->page.next_bytes);
+
+    if (scan->is_binary) {
+        const struct binary_page_head head = {(uint32_t)rows_count, (uint32_t)next.count};
+        text_add(&scan->text, next);
+        if (!scan->text.is_refused) binary_page_put_head((uint8_t *)scan->text.data, head);
+        respond_built(exchange, 200, BINARY_PAGE_TYPE, &scan->text);
+        return;
+    }
+
     json_end_array(&scan->text);
-    item_add_next(&scan->text,
-                  bytes_make(scan->page.next, scan->page.is_last ? 0 : scan->page.next_bytes));
+    item_add_next(&scan->text, next);
     json_write_u64(&scan->text, "count", rows_count);
     json_end_object(&scan->text);
     respond_json(exchange, 200, &scan->text);
@@ -277,7 +320,7 @@ static void fail_here(struct exchange *exchange, enum tl_err err)
         respond_failure(exchange, failure_of_err(err));
         return;
     }
-    begin_items(&scan_of(exchange)->text);
+    begin_items(scan_of(exchange));
     serve_tablets(exchange);
 }
 
@@ -611,7 +654,7 @@ static void serve(struct exchange *exchange, enum versions_item item)
 
     scan->page.context = scan;
     scan->text = respond_make_text(exchange, RESPONSE_BYTES);
-    begin_items(&scan->text);
+    begin_items(scan);
 
     if (item != VERSIONS_NONE && !http_has_format_9(exchange->server)) {
         scan->page.is_last = true;

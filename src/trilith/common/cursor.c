@@ -37,8 +37,8 @@ static enum trilith_status request_page(struct cursor *cursor, bool has_indexes)
         options.consistency = NULL;
     }
     if (!has_indexes) {
-        return trilith_list(cursor->client, &options, cursor->delimiter.data,
-                            cursor->delimiter.count, &cursor->response);
+        return client_list_binary(cursor->client, &options, cursor->delimiter.data,
+                                  cursor->delimiter.count, &cursor->response);
     }
 
     const struct trilith_range range = {options.prefix, options.prefix_bytes,

@@ -64,29 +64,31 @@ static void add_to_table(const struct column *columns, const json_t *row)
 /* Returns the escape of a byte as `printf %b` reads it, or NULL if it needs none. */
 static const char *escape_of(uint8_t byte)
 {
-    static const char *const escapes[] = {
+    static const char *const escapes[UINT8_MAX + 1] = {
         ['\0'] = "\\0000", ['\t'] = "\\t", ['\n'] = "\\n", ['\r'] = "\\r", ['\\'] = "\\\\"};
-    return byte < TL_COUNT_OF(escapes) ? escapes[byte] : NULL;
+    return escapes[byte];
 }
 
-/* Returns the number of leading bytes that need no escape. JSON escapes those bytes too, and has a
- * fast search for them. */
-static size_t plain_run(struct bytes text)
-{
-    for (size_t at = 0;; at++) {
-        if (at < text.count) at += json_plain_run(text.data + at, text.count - at);
-        if (at == text.count || escape_of(text.data[at]) != NULL) return at;
-    }
-}
-
+/* JSON escapes the same bytes and more, and has a fast search for them. One such byte is usually
+ * followed by others, so the part after it is copied by bytes. */
 static void add_escaped(struct strbuf *line, struct bytes value)
 {
-    for (size_t count; (count = plain_run(value)) < value.count;
-         value = bytes_skip(value, count + 1)) {
-        strbuf_add(line, bytes_make(value.data, count));
-        strbuf_add(line, bytes_of(escape_of(value.data[count])));
+    constexpr size_t PART_BYTES = 256;
+    while (value.count > 0) {
+        const size_t plain_count = json_plain_run(value.data, value.count);
+        strbuf_add(line, bytes_make(value.data, plain_count));
+        value = bytes_skip(value, plain_count);
+
+        char part[PART_BYTES * sizeof "\\0000"], *at = part;
+        const size_t count = TL_MIN(value.count, PART_BYTES);
+        for (size_t i = 0; i < count; i++) {
+            const char *escape = escape_of(value.data[i]);
+            if (escape == NULL) *at++ = (char)value.data[i];
+            while (escape != NULL && *escape != '\0') *at++ = *escape++;
+        }
+        strbuf_add(line, bytes_make(part, (size_t)(at - part)));
+        value = bytes_skip(value, count);
     }
-    strbuf_add(line, value);
 }
 
 /* Adds a key unchanged. It refuses a key with a tab, a line end or a NUL, because a script would

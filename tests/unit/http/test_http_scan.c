@@ -49,6 +49,24 @@ Test(http_scan, a_page_lists_its_rows_and_where_the_next_one_goes_on)
                      "\"version\":3}],\"next\":null,\"count\":1}\n");
 }
 
+Test(http_scan, a_page_is_binary_if_the_client_accepts_that_and_wants_values)
+{
+    static const char accept[] = "Accept: application/vnd.trilith.page, application/json\r\n";
+    static const uint8_t page[] = {1,        [4] = 1,     [8] = 100, [16] = 1, [40] = 1,
+                                   [44] = 1, [48] = 0xff, 0xff,      0xff};
+    set_keys(2);
+    fake.scan_keys[0] = bytes_of("\xff");
+    struct response *response = request("GET", "/v1/kv?limit=1", accept, NULL);
+    cr_assert_str_eq(header(response, "Content-Type"), "application/vnd.trilith.page");
+    cr_assert_eq(response->body_bytes, sizeof page);
+    cr_assert_arr_eq(body_of(response), page, sizeof page);
+
+    response = request("GET", "/v1/kv?keys_only", accept, NULL);
+    cr_assert_str_eq(header(response, "Content-Type"), "application/json");
+    response = request("GET", "/v1/kv?count_only&prefix=a", accept, NULL);
+    cr_assert_str_eq(header(response, "Content-Type"), "application/json");
+}
+
 Test(http_scan, without_rows_it_is_an_empty_page)
 {
     cr_assert_str_eq(body_of(get("/v1/kv")), "{\"items\":[],\"next\":null,\"count\":0}\n");
