@@ -37,8 +37,9 @@ struct bytes key_folder(struct bytes key, size_t prefix_bytes, struct bytes deli
     return bytes_make(key.data, found != NULL ? (size_t)(found - key.data) + delimiter.count : 0);
 }
 
-bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_header *out_header,
-                    struct bytes *out_content_type, struct bytes *out_value)
+static bool read_row(struct reader *rows, bool is_verified, struct bytes *out_key,
+                     struct row_header *out_header, struct bytes *out_content_type,
+                     struct bytes *out_value)
 {
     if (rows->failed || reader_left(rows) == 0) return false;
 
@@ -53,7 +54,9 @@ bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_heade
         return true;
     }
 
-    if (rows->failed || !is_key || row_decode(row, false, out_header) != TL_OK) {
+    enum tl_err err =
+        is_verified ? row_decode_again(row, out_header) : row_decode(row, false, out_header);
+    if (rows->failed || !is_key || err != TL_OK) {
         rows->failed = true;
         return false;
     }
@@ -69,6 +72,12 @@ bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_heade
     *out_value = is_whole ? row_value(row, out_header) : bytes_make(NULL, 0);
     if (expiry_is_set(out_header->expiry)) out_header->ttl_s = read_u64(rows);
     return !rows->failed;
+}
+
+bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_header *out_header,
+                    struct bytes *out_content_type, struct bytes *out_value)
+{
+    return read_row(rows, true, out_key, out_header, out_content_type, out_value);
 }
 
 void fetch_row_write(struct buf *rows, struct bytes key, struct bytes row)
@@ -308,7 +317,7 @@ static bool rows_are_valid(const struct fetch_result *result)
     struct bytes key, content_type, value;
     struct row_header header;
     uint64_t rows_count = 0;
-    while (fetch_row_next(&reader, &key, &header, &content_type, &value)) rows_count++;
+    while (read_row(&reader, false, &key, &header, &content_type, &value)) rows_count++;
     return reader_is_done(&reader) && (rows_count == result->rows_count || rows_count == 0);
 }
 

@@ -196,7 +196,7 @@ void row_encode_head(struct row_header *header, struct bytes content_type, uint8
     }
 }
 
-enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_header)
+enum tl_err row_decode_again(struct bytes row, struct row_header *out_header)
 {
     if (row.count < ROW_HEADER_BYTES) {
         return TL_ERR_CORRUPT;
@@ -207,7 +207,7 @@ enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_h
         return err;
     }
 
-    struct row_header header = {
+    *out_header = (struct row_header){
         .flags = at[ROW_AT_FLAGS],
         .time_us = get_u64(at + ROW_AT_TIME),
         .origin = get_u64(at + ROW_AT_ORIGIN),
@@ -223,13 +223,21 @@ enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_h
         .header_checksum = get_u64(at + ROW_AT_CHECKSUM),
     };
 
+    bool are_lengths_valid = out_header->content_type_bytes <= CONTENT_TYPE_BYTES_MAX &&
+                             out_header->value_bytes <= VALUE_BYTES_MAX &&
+                             row.count >= ROW_HEADER_BYTES + out_header->content_type_bytes;
+    return are_lengths_valid ? TL_OK : TL_ERR_CORRUPT;
+}
+
+enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_header)
+{
     /* The lengths are checked before the checksum, which needs them to find the content type. */
-    if (header.content_type_bytes > CONTENT_TYPE_BYTES_MAX ||
-        header.value_bytes > VALUE_BYTES_MAX ||
-        row.count < ROW_HEADER_BYTES + header.content_type_bytes ||
-        (is_whole && row.count != row_bytes(&header))) {
-        return TL_ERR_CORRUPT;
-    }
+    struct row_header header;
+    enum tl_err err = row_decode_again(row, &header);
+    if (err != TL_OK) return err;
+    if (is_whole && row.count != row_bytes(&header)) return TL_ERR_CORRUPT;
+
+    const uint8_t *at = row.data;
     if (header.header_checksum !=
         checksum_of(bytes_make(at, ROW_AT_CHECKSUM), row_content_type(row, &header))) {
         return TL_ERR_CORRUPT;

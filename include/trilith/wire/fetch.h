@@ -133,7 +133,8 @@ static inline bool fetch_has_result(enum tl_err err)
 }
 
 /* Reads the next row of `rows`. Returns false at the end. In a page without values *out_value is
- * empty, and the header still has the value's length. The header of a folder is all zeros. */
+ * empty, and the header still has the value's length. The header of a folder is all zeros.
+ * It verifies no checksum, because the read of the table or the decoding of the reply has. */
 bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_header *out_header,
                     struct bytes *out_content_type, struct bytes *out_value);
 

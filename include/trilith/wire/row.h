@@ -72,6 +72,8 @@ void row_encode_head(struct row_header *header, struct bytes content_type, uint8
  * format and checksum; with `is_whole` also that row.count is the length of the row. Returns TL_OK,
  * TL_ERR_CORRUPT or TL_ERR_NEWER_FORMAT. */
 enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_header);
+/* Decodes the header of a row that has passed row_decode() before, and checks only its lengths. */
+enum tl_err row_decode_again(struct bytes row, struct row_header *out_header);
 
 /* Returns whether env_key_is_valid() compares the key of this row with a checksum. Accepts
  * untrusted bytes. */

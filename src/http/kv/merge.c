@@ -6,7 +6,7 @@
 struct run {
     struct reader reader;
     bool has_row;
-    struct bytes key;
+    struct bytes key;   /* after the end, the last key */
     struct bytes row;   /* the encoded row in the page */
     size_t value_bytes; /* length of the row's value, even if the value is omitted */
 };
@@ -52,19 +52,18 @@ static struct run *choose(const struct merge *merge, struct run *old, struct run
     return new->has_row ? new : NULL;
 }
 
-static void record_page(struct merge_source *source, h2o_mem_pool_t *pool, struct bytes page,
+/* Records the page's last key. `page` is the run of its rows, which may have ended. */
+static void record_page(struct merge_source *source, h2o_mem_pool_t *pool, struct run *page,
                         bool is_last)
 {
-    struct bytes last = bytes_make(NULL, 0);
-    for (struct run run = run_begin(page); run.has_row; run_next(&run)) last = run.key;
+    while (page->has_row) run_next(page);
     source->is_complete = is_last;
-    if (last.count > 0) (void)key_copy_set(&source->last, pool, last);
+    if (page->key.count > 0) (void)key_copy_set(&source->last, pool, page->key);
 }
 
 struct buf *merge_add(struct merge *merge, uint32_t source, struct bytes page, bool is_last)
 {
     TL_ASSERT(source < TABLETS_COUNT);
-    record_page(&merge->sources[source], merge->pool, page, is_last);
     struct run old = run_begin(merge->rows);
     struct run new = run_begin(page);
     struct buf *buf = buf_create(merge->rows.count + page.count);
@@ -86,6 +85,7 @@ struct buf *merge_add(struct merge *merge, uint32_t source, struct bytes page, b
         merge->rows_count++;
     }
 
+    record_page(&merge->sources[source], merge->pool, &new, is_last);
     merge->rows = buf_bytes(buf);
     return buf;
 }
@@ -121,6 +121,8 @@ uint32_t merge_count_certain(const struct merge *merge)
     /* All tablets' rows are known up to this key. */
     struct bytes end = last_of(&merge->sources[limiting]);
     if (end.count == 0) return 0;
+    if (!bytes_precede(merge->is_reverse, end, merge->last)) return merge->rows_count;
+
     uint32_t count = 0;
     for (struct run run = run_begin(merge->rows); run.has_row; run_next(&run)) {
         if (bytes_precede(merge->is_reverse, end, run.key)) break;
