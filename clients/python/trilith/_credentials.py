@@ -1,10 +1,13 @@
 """The token and the TLS context of a client, which follow the changes of their files."""
 
 import contextlib
+import functools
 import math
+import os
 import pathlib
 import re
 import ssl
+import sys
 from typing import NamedTuple
 
 from ._runtime import now
@@ -37,7 +40,7 @@ def _read_token(path: pathlib.Path) -> str:
         raise OSError(error.errno, f"cannot read the token file: {error.strerror}") from None
 
 
-def _tls_context(files: Files) -> ssl.SSLContext:
+def _new_context(files: Files) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # A trusted CA need not be a root.
     try:
@@ -63,6 +66,31 @@ def _contents(*paths: pathlib.Path | None) -> list[bytes] | None:
     return None
 
 
+def _stamp(path: str | pathlib.Path) -> object:
+    """Returns a value that changes whenever the file or the folder's listing does."""
+    status = os.stat(path)
+    return status.st_dev, status.st_ino, status.st_ctime_ns, status.st_size
+
+
+@functools.lru_cache(maxsize=4)
+def _shared_context(files: Files, _state: object) -> ssl.SSLContext:
+    return _new_context(files)
+
+
+def _tls_context(files: Files, contents: list[bytes] | None) -> ssl.SSLContext:
+    """Returns a context for the files' present contents. Loading them costs more than a handshake,
+    so clients share the context while the files are unchanged."""
+    paths = [files.ca, files.cert, files.key]
+    if contents is None or (files.ca is None and sys.platform == "win32"):
+        return _new_context(files)
+    system = ssl.get_default_verify_paths()[:2] if files.ca is None else ()
+    try:
+        state = (*contents, *(_stamp(path) for path in (*paths, *system) if path))
+    except OSError:
+        return _new_context(files)
+    return _shared_context(files._replace(token=None), state)
+
+
 class Credentials:
     def __init__(self, token: str | None, files: Files, uses_tls: bool) -> None:
         self._files = files
@@ -74,7 +102,7 @@ class Credentials:
             if token is None
             else _checked_token(token)
         )
-        self.tls = _tls_context(files) if uses_tls else None
+        self.tls = _tls_context(files, self._tls_contents) if uses_tls else None
         self._checked_at = now()
         self._grace_end = -math.inf  # infinite if the next refusal begins a grace period
 
@@ -108,6 +136,6 @@ class Credentials:
                 None,
                 self._tls_contents,
             ):
-                self.tls, self._tls_contents = _tls_context(files), contents
+                self.tls, self._tls_contents = _tls_context(files, contents), contents
         if (self.token, self.tls) != before:
             self._grace_end = math.inf
