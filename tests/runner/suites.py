@@ -326,6 +326,11 @@ LONG = [
         install("python3-celery python3-gunicorn") + pytest("client_python", "--tier 4"),
         QUARTER,
     ),
+    Step(
+        "previous-libraries",
+        install("python3-aiohttp") + pytest("client_waiters", "--tier 4"),
+        HALF,
+    ),
     large("scale", "-k lost_zone", WHOLE, shards=24, spares=0, idle=30, replace_after=10),
     # With fast clocks, a busy machine causes elections, in which the time of the log falls behind.
     Step("clocks-upgrade", pytest("clocks", "--tier 4"), after=("build-old",)),

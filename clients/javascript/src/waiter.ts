@@ -1,5 +1,6 @@
 // The acquisition of a lock that waits for its turn, and through outages (docs/watches.md).
 
+import { readFileSync } from "node:fs";
 import type { Client } from "./client.js";
 import { keyPath, parseEtag } from "./encoding.js";
 import { hasCode, hasLostPosition, isOutage, TrilithError } from "./errors.js";
@@ -12,6 +13,28 @@ import { SILENCE_MS, Watch } from "./watch.js";
 const PAUSE_MS = 200; // The pause after a failure.
 const WAIT_MS_MAX = 20_000; // A third of the longest TTL of a place in the queue.
 const LEAVE_MS = 2000; // The time for which a caller waits for the removal of its entry.
+const SOCKET_PAUSE_MS = 500; // The interval at which a call checks whether it may have a socket.
+const DESCRIPTORS_ASSUMED = 4096; // The limit on systems that do not tell it.
+
+/** The calls of all clients that may wait on a socket. */
+const socketUsers = new Set<Waiter>();
+let descriptorsMax: number | undefined;
+
+function readDescriptorsMax(): number {
+  try {
+    return Number(/^Max open files +(\d+)/m.exec(readFileSync("/proc/self/limits", "latin1"))![1]);
+  } catch {
+    return DESCRIPTORS_ASSUMED;
+  }
+}
+
+/**
+ * Returns whether a further call may wait on a socket. Such calls get a quarter of the process's descriptors, because a
+ * process without any cannot renew the locks that it holds.
+ */
+function hasSpareSocket(): boolean {
+  return socketUsers.size < (descriptorsMax ??= readDescriptorsMax()) / 4;
+}
 
 export class Waiter {
   readonly #client: Client;
@@ -38,7 +61,11 @@ export class Waiter {
     this.#claim = makeClaim(options.value);
   }
 
-  async acquire(): Promise<Lock> {
+  acquire(): Promise<Lock> {
+    return this.#takeTurns().finally(() => socketUsers.delete(this));
+  }
+
+  async #takeTurns(): Promise<Lock> {
     for (;;) {
       try {
         const lock = await this.#takeTurn();
@@ -54,14 +81,20 @@ export class Waiter {
     }
   }
 
+  get #turnMs(): number {
+    return Math.min(Math.floor((this.#options.ttl * 1000) / 3), WAIT_MS_MAX);
+  }
+
   /** Waits at a node for a third of the TTL, so that the lock is fresh enough if the request gets it. */
   async #takeTurn(): Promise<Lock | undefined> {
     const { ttl, signal } = this.#options;
     this.#transport.checkActive(signal, this.#mayExist ? "unknown" : "not_executed");
+    if (hasSpareSocket()) socketUsers.add(this);
+    if (!socketUsers.has(this)) return this.#takeTurnWithoutQueue();
 
     // A request that waits has a socket of its own, which a burst of free locks must not need.
     const mayWait = this.#hasReachedCluster || !this.#transport.hasManyWaits;
-    const waitMs = mayWait ? Math.min(Math.floor((ttl * 1000) / 3), WAIT_MS_MAX) : 0;
+    const waitMs = mayWait ? this.#turnMs : 0;
     const { holder, value } = this.#claim;
     const path = keyPath(this.#key, { op: "lock", ttl, holder, wait: `${waitMs}ms` });
     const sentAt = performance.now();
@@ -92,7 +125,8 @@ export class Waiter {
     // The claim is made only now, so that copies of a waiting process cannot adopt each other's key.
     if (!this.#mayExist) this.#claim = makeClaim(this.#options.value);
     const lock = await this.#put();
-    if (!lock) await this.#waitForChange();
+    this.#hasReachedCluster = true;
+    if (!lock) await (socketUsers.has(this) ? this.#waitForChange() : this.#waitForSocket());
     return lock;
   }
 
@@ -126,6 +160,15 @@ export class Waiter {
     await watch.open();
     // The deletion may have preceded the watch.
     if (await this.#client.getItem(this.#key, { signal })) await watch[Symbol.asyncIterator]().next();
+  }
+
+  /** Returns when the call may have a socket, or when it is time to try without one again. */
+  async #waitForSocket(): Promise<void> {
+    const end = performance.now() + this.#turnMs;
+    while (performance.now() < end && !hasSpareSocket()) {
+      await pause(SOCKET_PAUSE_MS, this.#transport.closed);
+      this.#transport.checkActive(this.#options.signal, "not_executed");
+    }
   }
 
   /** Leaves the queue. A slow removal continues in the background, and the entry expires anyway. */

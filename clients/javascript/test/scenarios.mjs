@@ -44,6 +44,28 @@ async function wait() {
   }
 }
 
+async function contend() {
+  for (;;) {
+    const lock = await db.lock(words[0], { ttl: Number(words[1]) });
+    const begin = process.hrtime.bigint();
+    await sleep(20);
+    const end = process.hrtime.bigint();
+    if (lock.held) console.log(`${lock.fence} ${begin} ${end}`);
+    await lock.release().catch(() => {}); // The lock may be lost.
+  }
+}
+
+async function waits() {
+  const take = () => db.withLock("taken", (lock) => lock.fence, { ttl: 60 });
+  const fences = Promise.all(Array.from({ length: Number(words[0]) }, take));
+  await once(process.stdin, "data");
+  process.stdin.destroy();
+  const other = await connect();
+  await other.withLock("free", () => console.log("acquired"));
+  other.close();
+  console.log(new Set(await fences).size);
+}
+
 async function mirror() {
   const copy = await db.mirror({ prefix: "m/" });
   console.log(copy.size, [...copy].reduce((sum, [, value]) => sum + Number(value), 0));
@@ -117,5 +139,6 @@ async function replaced() {
   await show(db.incr("n"));
 }
 
-await [walk, wait, mirror, leases, count, pages, sums, mirrors, replaced].find((mode) => mode.name === name)?.();
+const modes = [walk, wait, contend, waits, mirror, leases, count, pages, sums, mirrors, replaced];
+await modes.find((mode) => mode.name === name)?.();
 db.close();

@@ -1,8 +1,10 @@
 """The programs that tests/system/clients/test_client_scenarios.py describes and runs."""
 
 import asyncio
+import contextlib
 import itertools
 import sys
+import time
 
 import trilith
 from trilith import txn
@@ -37,6 +39,31 @@ async def wait(key, ttl):
         for _ in range(2):
             async with db.lock(key, ttl=int(ttl)) as lock:
                 print(lock.fence)
+
+
+async def contend(key, ttl):
+    async with trilith.aio.connect() as db:
+        while True:
+            with contextlib.suppress(trilith.Lost):
+                async with db.lock(key, ttl=int(ttl)) as lock:
+                    begin = time.monotonic_ns()
+                    await asyncio.sleep(0.02)
+                    end = time.monotonic_ns()
+                    if not lock.is_lost:
+                        print(lock.fence, begin, end)
+
+
+async def waits(count):
+    async def take(db):
+        async with db.lock("taken", ttl=60) as lock:
+            return lock.fence
+
+    async with trilith.aio.connect(timeout=60) as db:
+        fences = asyncio.gather(*(take(db) for _ in range(int(count))))
+        await asyncio.to_thread(sys.stdin.readline)
+        async with trilith.aio.connect() as other, other.lock("free"):
+            print("acquired")
+        print(len(set(await fences)))
 
 
 async def mirror():

@@ -5,6 +5,7 @@ import contextlib
 import math
 import os
 import socket
+import sys
 
 from . import txn
 from ._data import Key, Value, key_bytes, key_target, value_bytes
@@ -26,8 +27,12 @@ from ._store import Store
 from ._transport import Request, Transport, member, urgent_attempt_seconds
 from ._watches import Watch
 
+if sys.platform != "win32":
+    import resource
+
 _UNREACHED_REVISION = 2**63 - 1
 _PAUSE_SECONDS = 0.2  # the pause after a failure
+_SOCKET_PAUSE_SECONDS = 0.5  # the interval at which a call checks whether it may have a socket
 _WAIT_SECONDS_MAX = 20.0  # a third of the longest TTL of a place in the queue
 _LEAVE_SECONDS = 2.0  # the time for which a caller waits for the removal of its entry
 _SILENCE_SECONDS_MIN = 3  # more than the time between the lines of a quiet watch
@@ -35,6 +40,17 @@ _SILENCE_SECONDS_MIN = 3  # more than the time between the lines of a quiet watc
 # before the end of an upgrade, or for a large value.
 _NO_QUEUE = ("bad_request", "not_enabled", "value_too_large")
 _REVISION = member("revision", int)
+
+_socket_users: set["Lock"] = set()  # the calls of all clients that may wait on a socket
+
+
+def _has_spare_socket() -> bool:
+    """Returns whether a further call may wait on a socket. Such calls get a quarter of the
+    process's descriptors, because a process without any cannot renew the locks that it holds."""
+    if sys.platform == "win32":
+        return len(_socket_users) < 512 // 4  # the limit of select()
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    return limit == resource.RLIM_INFINITY or len(_socket_users) < limit // 4
 
 
 def _decode_grant(response: Response) -> tuple[int, bool]:
@@ -97,6 +113,8 @@ class Lock(Renewed):
         except (Exception, asyncio.CancelledError):
             await self.close()
             raise
+        finally:
+            _socket_users.discard(self)
 
     async def _take_turn(self) -> bool:
         """Waits for a while, also through an outage, and returns whether the lock is acquired."""
@@ -105,7 +123,8 @@ class Lock(Renewed):
                 return True
             if not self._may_be_queued and now() < self._deadline:
                 async with asyncio.timeout(self._seconds_left()):
-                    await self._wait_for_change()
+                    has_socket = self in _socket_users
+                    await (self._wait_for_change() if has_socket else self._wait_for_socket())
         except (Unavailable, OutcomeUnknown) as error:
             # Later TLS failures may come from a single node, while the others are down.
             is_misconfigured = error.code == "tls_failed" and not self._has_reached_cluster
@@ -141,6 +160,12 @@ class Lock(Renewed):
             if await self._store.get(self._key) is not None:
                 await anext(watch, None)
 
+    async def _wait_for_socket(self) -> None:
+        """Returns when the call may have a socket, or when it is time to try without one again."""
+        end = now() + min(self._ttl / 3, _WAIT_SECONDS_MAX)
+        while now() < end and not _has_spare_socket():
+            await asyncio.sleep(_SOCKET_PAUSE_SECONDS)
+
     async def _leave(self, holder: str) -> None:
         """Leaves the queue, or releases a lock that was handed over meanwhile."""
         url = key_target(self._key, op="unlock", holder=holder)
@@ -154,7 +179,9 @@ class Lock(Renewed):
         # adopt each other's key.
         if not (self._may_exist or self._may_be_queued):
             self._holder = os.urandom(16).hex()
-        if self._wait == 0:
+        if self._wait != 0 and _has_spare_socket():
+            _socket_users.add(self)
+        if self not in _socket_users:
             return await self._put(0)
 
         try:

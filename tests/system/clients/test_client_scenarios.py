@@ -7,6 +7,10 @@ walk          Walks the linked list a, b in a transaction, reverses the list bef
               event loop, and the code of the error that ends the loop.
 wait KEY TTL  Takes the lock twice, with a timeout of one second for requests, and prints each
               fencing token.
+contend KEY TTL  Takes the lock again and again. For each turn it prints the fencing token, and two
+              times of the monotonic clock between which it has held the lock.
+waits N       Begins N waits for the lock `taken`. After a line of input it takes another lock with a
+              new client, and prints `acquired`. At the end it prints the number of fencing tokens.
 mirror        Prints the number and the sum of the values in its first copy of the prefix m/. It
               then prints `stale` and `current` when the mirror reports these states, and exits when
               the copy is empty.

@@ -40,22 +40,22 @@ def copy_files(source, target, *patterns):
         shutil.copyfile(path, copy)
 
 
-def install_library(project):
+def install_library(project, library=LIBRARY):
     """Builds the JavaScript library's package and installs it in a new project. Returns the
     node_modules directory of the build tools."""
-    manifest = json.loads((LIBRARY / "package.json").read_text())
+    manifest = json.loads((library / "package.json").read_text())
     tools = install(
         *map("@".join, (manifest["dependencies"] | manifest["devDependencies"]).items())
     )
     patterns = "package.json", "tsconfig.json", "src/*"
 
     def pack(source):
-        copy_files(LIBRARY, source, *patterns)
+        copy_files(library, source, *patterns)
         (source / "node_modules").symlink_to(tools)
         command = "npm", "pack", "--silent", "--ignore-scripts=false"
         subprocess.run(command, cwd=source, stdout=sys.__stderr__, check=True)
 
-    source = built_once("npm", (tools, contents(LIBRARY, *patterns)), pack)
+    source = built_once("npm", (tools, contents(library, *patterns)), pack)
     (project / "package.json").write_text('{"type": "module"}')
     subprocess.run(
         [*INSTALL, *source.glob("*.tgz")], cwd=project, stdout=sys.__stderr__, check=True
