@@ -11,7 +11,7 @@
 
 #include "trilith/wire/entry.h"
 
-/* These numbers are stored, and must not change. The versions 7 to 9 are closed. */
+/* These numbers are stored, and must not change. The versions 7 to 10 are closed. */
 #define FORMATS_NONE 0u    /* a directory or table that has neither entry 1 nor a snapshot yet */
 #define FORMATS_OLDEST 7u  /* the oldest version that this program reads */
 #define FORMATS_NEWEST 10u /* the version of a new cluster */

@@ -43,7 +43,7 @@ pytestmark = [
 ]
 
 ARCHIVES = pathlib.Path(ROOT, "tests", "system", "stored_formats")
-CLOSED_VERSIONS = [7, 8, 9]
+CLOSED_VERSIONS = [7, 8, 9, 10]
 COMMITS = ["573e78cd", "8df92db6"]  # builds with the formats 7 and 8
 KINDS = {"single": [], "sharded": ["--shards", "1"]}
 TTL_S = 1_000_000_000
@@ -187,9 +187,16 @@ def write_data(cluster, kind, name):
     archived = json.dumps({"name": name, "time_ms": 1, "indexes": indexes})
     expect(node.request("POST", "/v1/schedule/archived", archived), 200)
     write_users(cluster, name)
+    for _ in range(3):
+        node.put(f"{name}/repeated", "equal")
+    for is_read_only in True, False:
+        body = json.dumps({"read_only": is_read_only})
+        expect(node.request("POST", "/v1/cluster/read-only", body), 200)
 
     position = cluster.trilith("checkpoint")
     cluster.trilith("delete", "--prefix", f"{name}/txn/1")
+    if kind == "single":
+        expect(node.request("DELETE", f"/v1/kv?prefix={name}/txn/2&atomic=1"), 200)
     cluster.trilith("token", "add", f"{name}-backup", "--backup", "--expires", "90d")
     add_token(node, name, read=[f"{name}/"])
     token = cluster.trilith("token", "rotate", name, "--overlap", "1h")
