@@ -52,7 +52,10 @@ METRICS = (
 
 @pytest.fixture(scope="module")
 def control():
-    option = "--experimental-watch-progress-notify-interval=2s"
+    option = "--watch-progress-notify-interval=2s"
+    usage = subprocess.run(["etcd", "--help"], capture_output=True, text=True)
+    if option.partition("=")[0] not in usage.stdout + usage.stderr:  # etcd before 3.6
+        option = option.replace("--", "--experimental-")
     with Cluster(0) as cluster, running_etcd(cluster, option) as etcd:
         yield etcd
 
