@@ -6,7 +6,8 @@ The rivals are etcdctl, python3-etcd3 for both interfaces of Python, npm's etcd3
 gateway for C and for plain HTTP. All libraries are compared with the gateway's locks.
 
 Run it from the build directory, or with builddir set, after `make bench/client_drivers/driver`.
-The rows with the system's CAs need root.
+The rows with the system's CAs need root. The column of the static command line is blank unless
+`scripts/build-archive amd64` has run.
 """
 
 import argparse
@@ -38,6 +39,7 @@ from lib.needs import require
 from lib.secured import Certificate
 
 DRIVERS = Path(ROOT, "bench/client_drivers")
+STATIC_PROGRAM = Path(ROOT, "build-static/amd64/build/trilith")
 SYSTEM_CAS = Path("/etc/ssl/certs")
 SMALL_BYTES, LARGE_BYTES = 100, 1_000_000
 TXN_KEYS_MAX = 125  # etcd allows 128.
@@ -46,6 +48,7 @@ LOADERS = 16
 IDLE_S = 2
 COLUMNS = {
     "cli": "command line",
+    "static": "the same, static",
     "python": "Python, blocking",
     "asyncio": "Python, asyncio",
     "javascript": "JavaScript",
@@ -55,8 +58,8 @@ COLUMNS = {
 # The columns that lack an operation. etcdctl cannot end a watch after a number of events.
 BLANKS = {
     "copy": ("c", "http"),
-    "transact": ("cli", "c", "http"),
-    "watch": ("cli",),
+    "transact": ("cli", "static", "c", "http"),
+    "watch": ("cli", "static"),
 }
 
 
@@ -235,9 +238,9 @@ class Bench:
         if trust == "system":
             target, wrapper = dataclasses.replace(target, ca=""), self.as_system_ca(target)
         runner: Runner
-        if column == "cli":
-            is_etcd = target.name == "etcd"
-            path = compare.installed("etcdctl", None) if is_etcd else program("trilith")
+        if column in ("cli", "static"):
+            own = program("trilith") if column == "cli" else str(STATIC_PROGRAM)
+            path = compare.installed("etcdctl", None) if target.name == "etcd" else own
             runner = CommandLine(target, wrapper, path)
         elif column == "javascript":
             runner = Driver(target, [*wrapper, *self.javascript])
@@ -274,7 +277,8 @@ class Bench:
                 repeats = min(8 * repeats, int(repeats * seconds / longest_s))
 
     def cell(self, row: Row, column: str, args: argparse.Namespace) -> str:
-        if column in BLANKS.get(row.operation, ()):
+        is_missing = column == "static" and not STATIC_PROGRAM.exists()
+        if is_missing or column in BLANKS.get(row.operation, ()):
             return ""
         rounds, deadline = [], time.monotonic() + 2 * args.rounds * args.seconds
         for times in self.rounds(row, column, args.seconds):
