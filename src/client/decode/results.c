@@ -198,7 +198,7 @@ static void decode_json_page(struct decoder *decoder, const struct trilith_respo
                                            &block->page.next_bytes);
 }
 
-/* Returns a copy that ends with a NUL. The heads of the page and its items leave space for those. */
+/* Returns a copy that ends with a NUL. The heads in the page leave space for these NULs. */
 static const char *decoder_copy(struct decoder *decoder, struct bytes source)
 {
     char *copy = memcpy(decoder->free_space, source.data, source.count);

@@ -57,7 +57,7 @@ Test(command, is_enabled_from_its_first_format_on)
         cr_assert_not(command_is_enabled(&command, first - 1));
         cr_assert_eq(command_is_enabled(&command, FORMATS_NONE), first == FORMATS_OLDEST);
 
-        /* A new command must not claim a closed format. Formats 8 to 10 have 24, 27 and 30 types. */
+        /* A new command must not claim a closed format. These have 24, 27 and 30 types. */
         cr_assert_eq(first <= 8, (int)type <= 24, "%s", command_row(type)->name);
         cr_assert_eq(first <= 9, (int)type <= 27, "%s", command_row(type)->name);
         cr_assert_eq(first <= 10, (int)type <= 30, "%s", command_row(type)->name);
